@@ -115,7 +115,7 @@ def assert_alerts(scrapes: list[dict[str, float]], directory: Path, *, expected:
     import yaml
 
     rules = ALERTS.read_text(encoding="utf-8")
-    assert "coord_lock_oldest_hold_seconds > 60" in rules
+    assert "coord_lock_blocking_hold_seconds > 60" in rules
     (directory / "rules.yml").write_text(rules.replace("hold_seconds > 60", f"hold_seconds > {SLOW}"), encoding="utf-8")
 
     series = [
@@ -140,10 +140,10 @@ def assert_alerts(scrapes: list[dict[str, float]], directory: Path, *, expected:
 async def test_stuck_locks_are_on_the_first_screen_in_an_alert_and_in_the_history(tmp_path: Path) -> None:
     screen, scrapes, history = await observe_service(tmp_path, has_faults=True)
 
-    first_rows = screen.splitlines()[4:7]
-    flagged = [re.findall(r"! lock +(\S+) +(\S+) +[\d.]+ s long hold", row) for row in first_rows]
+    first_rows = screen.splitlines()[3:6]
+    flagged = [re.findall(r"! (\S+) +held for \w+ by ([\w-]+)", row) for row in first_rows]
     assert flagged == [[(HUNG, "hung")], [(DEADLOCKED[0], "pay-1")], [(DEADLOCKED[1], "pay-2")]], screen
-    assert "3 in trouble" in screen
+    assert "3 problems" in screen
 
     assert_alerts(scrapes, tmp_path, expected=1)
 
@@ -157,7 +157,7 @@ async def test_busy_service_without_faults_raises_no_flag_and_no_alert(tmp_path:
     screen, scrapes, _ = await observe_service(tmp_path, has_faults=False)
 
     assert "/accounts/" in screen
-    assert "in trouble" not in screen
+    assert "problem" not in screen
 
     assert scrapes[-1]['coord_lock_waiters{subtree="/"}'] > 0, "the hot lock has a queue"
     assert_alerts(scrapes, tmp_path, expected=0)

@@ -251,7 +251,7 @@ def test_top_reads_keys(windows: Windows, client: sync.Client) -> None:
         client.create(f"/{number}", f"{'-' * 150}\n{letter * 20}".encode())
     with console(windows, "-c", WITH_KEYBOARD, "top") as terminal:
         terminal.until_shown("requests/s")
-        terminal.type("3")
+        terminal.type("4")
         terminal.until_shown("A" * 10)
         terminal.type("\x1b[B~")  # down; wine reports this key only with a later character
         terminal.until_shown("B" * 10)

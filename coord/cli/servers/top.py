@@ -42,15 +42,18 @@ _WEB_FONTS: Final = re.compile(r"@font-face \{.*?\}", re.DOTALL)  # rich's image
 )  # fmt: skip
 @click.option("--interval", type=Duration(min=0.1), default=1.0, show_default=True, help="Seconds between updates.")
 @click.option(
-    "--filter", "filter_text", default="", help="List only rows with this text in their path or in their holder's name."
+    "--filter",
+    "filter_text",
+    default="",
+    help="List only rows with this text in their path or holder's name, or of this kind.",
 )
 @click.option(
-    "--sort", type=click.Choice([str(sort) for sort in Sort]), default=str(Sort.TROUBLE), show_default=True,
-    help="Sort order of the list.",
+    "--sort", type=click.Choice([str(sort) for sort in Sort]), default=str(Sort.PATH), show_default=True,
+    help="Sort order within each group.",
 )  # fmt: skip
 @click.option(
     "--slow", type=Duration(min=0, min_open=True), default=DEFAULT_SLOW, show_default=True,
-    help="Seconds after which holding a lock, waiting for a lock, or a held or due job counts as trouble.",
+    help="Seconds after which holding a lock, waiting for a lock, or a held or due job counts as a problem.",
 )  # fmt: skip
 @click.option(
     "--election", "elections", type=znode_path(), multiple=True,
@@ -72,12 +75,13 @@ def top(
 ) -> None:
     """Watch a cluster: locks, queues and other recipes with their holders, members, rates, events and the tree.
 
-    Trouble comes first: a holder whose time runs low, a stuck lock, a nearly full quota, dead letters, an old job, or a
-    long wait. The other locks are sorted by age, the oldest first.
+    The first page lists the leaders, leases, locks and ephemeral keys, each with its holder and its remaining time.
+    Problems appear above them, the worst first: for example a lost quorum, a holder that is not renewing, or a stuck
+    lock.
 
-    The keys 1 to 4 show the holders, the events, the tree and the members. Enter opens the selected row, for example
-    the timeline of a lock, and Escape returns. / filters, s sorts, p pauses, ? shows help, q quits. Operators can
-    revoke a session or a lease with x, after a confirmation.
+    The keys 1 to 5 show the holders, the jobs, the events, the tree and the members. Enter opens the selected row, for
+    example the timeline of a lock, and Escape returns. Tab goes to the next group, / filters, s sorts, p pauses, ?
+    shows help, q quits. Operators can revoke a session or a lease with x, after a confirmation.
 
     The view keeps running when servers fail, and reconnects to them later. It uses no colours if NO_COLOR is set.
     """

@@ -30,11 +30,12 @@ from coord.cli.tui.data.pollers import ClusterPoller, open_poller
 from coord.cli.tui.data.samples import Samples
 from coord.cli.tui.data.trouble import TroubleRules, flag_trouble
 from coord.cli.tui.data.view import ClusterView, Directory, HolderTimeline, PageData, ZnodeVersions
-from coord.cli.tui.listing import find_opened_row, follow_selection, list_names, locate_selection
+from coord.cli.tui.listing import find_opened_row, find_selected_line, follow_selection, list_names, locate_selection
 from coord.cli.tui.revocation import explain_missing_rights, revoke
 from coord.cli.tui.screen import render_screen
 from coord.cli.tui.state import Confirmation, PageKind, PageState, UiState
 from coord.cli.tui.terminal import Terminal
+from coord.cli.tui.widgets.table import WIDE
 from coord.platform import existing_signals
 from coord_client import Client
 from coord_protocol.errors import CoordError, NoAuth
@@ -175,6 +176,8 @@ class App:
             with trio.fail_after(PAGE_TIMEOUT):
                 if page.kind is PageKind.DETAILS and page.subject.startswith("/"):
                     await self._read_timeline(client, page)
+                elif page.kind is PageKind.HOLDERS and self._terminal.size.width >= WIDE:
+                    await self._read_preview(client)
                 elif page.kind is PageKind.TREE:
                     await self._read_directory(client, page)
                 elif page.kind is PageKind.VALUE:
@@ -191,6 +194,13 @@ class App:
             known = HolderTimeline(page.subject)
         timeline = await read_timeline(client, known, kind or RecipeKind.LOCK)
         self._show_page_data(replace(self._view.page, timeline=timeline))
+
+    async def _read_preview(self, client: Client) -> None:
+        await trio.sleep(PREVIEW_DELAY)
+        line = find_selected_line(self._view, self._state)
+        row = None if line is None else line.row
+        if row is not None and row.path and row.quota is None and row.kind is not RecipeKind.QUEUE:
+            await self._read_timeline(client, PageState(PageKind.DETAILS, row.path, row.kind))
 
     async def _read_directory(self, client: Client, page: PageState) -> None:
         """Read the names, then the children around the selection, and then the preview. Show each part at once."""

@@ -8,9 +8,12 @@ from typing import Final, NamedTuple
 from coord.cli.tui.data.rows import Owner, Row
 from coord.cli.tui.data.view import ClusterView, identify_tenure
 from coord.cli.tui.listing import (
+    Holding,
     find_opened_row,
     find_selected_id,
+    find_selected_line,
     list_events,
+    list_lines,
     list_row_ids,
     locate_selection,
 )
@@ -116,6 +119,17 @@ def _move(rows: int, view: ClusterView, state: UiState) -> UiState:
     return _select(state, RowSelection(row_ids[position], position))
 
 
+def _select_next_group(view: ClusterView, state: UiState) -> UiState:
+    """Select the first line of the next group. The problems are the first group, which also follows the last group."""
+    lines = list_lines(view, state)
+    groups = [line.group if isinstance(line, Holding) else None for line in lines]
+    selected = locate_selection([line.id for line in lines], state.page.selection)
+    for position in range(selected, len(lines)):
+        if groups[position] is not groups[selected]:
+            return _select(state, RowSelection(lines[position].id, position))
+    return _move(-ALL_ROWS, view, state)
+
+
 def _select_next_loss(view: ClusterView, state: UiState) -> UiState:
     losses = [identify_tenure(tenure) for tenure in view.list_past_holders(state.page.subject) if tenure.is_loss]
     if not losses:
@@ -165,14 +179,19 @@ def _open(view: ClusterView, state: UiState, page: PageState) -> UiState:
 
 
 def _find_selected_row(view: ClusterView, state: UiState) -> Row | None:
+    if state.page.kind is PageKind.HOLDERS:
+        line = find_selected_line(view, state)
+        return None if line is None else line.row
     selected = find_selected_id(view, state)
     return next((row for row in view.rows if row.id == selected), None)
 
 
 def _open_row(view: ClusterView, state: UiState) -> UiState:
-    row = _find_selected_row(view, state)
-    if row is None:
+    if find_selected_id(view, state) is None:
         return state
+    row = _find_selected_row(view, state)
+    if row is None:  # a problem of the servers
+        return _open(view, state, PageState(PageKind.MEMBERS))
     if row.quota:
         return _open(view, state, PageState(PageKind.TREE, row.path))
     return _open(view, state, PageState(PageKind.DETAILS, row.subject, row.kind))
@@ -203,6 +222,13 @@ def _open_child(view: ClusterView, state: UiState) -> UiState:
 # Actions that revoke a session or lease.
 
 
+def _revoke_line(view: ClusterView, state: UiState) -> UiState:
+    line = find_selected_line(view, state)
+    if isinstance(line, Holding) and line.holder is not None:
+        return _ask_to_revoke(view, state, line.holder)
+    return _revoke_holder(view, state)
+
+
 def _revoke_holder(view: ClusterView, state: UiState) -> UiState:
     row = _find_selected_row(view, state)
     if row is None or not row.holders:
@@ -226,26 +252,29 @@ def _ask_to_revoke(view: ClusterView, state: UiState, target: Owner) -> UiState:
     return replace(state, confirmation=Confirmation(target, view.cluster_id), is_paused=False)
 
 
-_FILTERED_PAGES: Final = (PageKind.HOLDERS, PageKind.EVENTS, PageKind.TREE)
+_FILTERED_PAGES: Final = (PageKind.HOLDERS, PageKind.JOBS, PageKind.EVENTS, PageKind.TREE)
 _INNER_PAGES: Final = tuple(kind for kind in PageKind if kind is not PageKind.HOLDERS)
 _OPEN_KEYS: Final = ("enter", "right", "l")
 
 BINDINGS: Final = (
     Binding(("q",), _quit, "quit"),
     Binding(("?",), _toggle_help, "help"),
-    Binding(_OPEN_KEYS, _open_row, "open", [PageKind.HOLDERS]),
+    Binding(_OPEN_KEYS, _open_row, "open", [PageKind.JOBS]),
     Binding(_OPEN_KEYS, _open_event, "open", [PageKind.EVENTS]),
     Binding(_OPEN_KEYS, _open_child, "open", [PageKind.TREE]),
     Binding(("esc",), _clear_filter_or_go_back, "back", _INNER_PAGES),
     Binding(("esc",), _clear_filter_or_go_back, pages=[PageKind.HOLDERS]),
     Binding(("left", "h"), _go_back),
     Binding(("/",), _begin_filter, "filter", _FILTERED_PAGES),
-    Binding(("x",), _revoke_holder, "revoke", [PageKind.HOLDERS]),
+    Binding(_OPEN_KEYS, _open_row, "open", [PageKind.HOLDERS]),
+    Binding(("tab",), _select_next_group, "next group", [PageKind.HOLDERS]),
+    Binding(("x",), _revoke_line, "revoke", [PageKind.HOLDERS]),
+    Binding(("x",), _revoke_holder, "revoke", [PageKind.JOBS]),
     Binding(("x",), _revoke_owner, "revoke", [PageKind.DETAILS]),
     Binding(("n",), _select_next_loss, "next loss", [PageKind.DETAILS]),
     Binding(("v",), partial(_open_child_as, PageKind.VALUE), "value", [PageKind.TREE]),
     Binding(("t",), partial(_open_child_as, PageKind.DETAILS), "timeline", [PageKind.TREE]),
-    Binding(("s",), _change_sort, "sort", [PageKind.HOLDERS]),
+    Binding(("s",), _change_sort, "sort", [PageKind.HOLDERS, PageKind.JOBS]),
     Binding(("a",), _toggle_all, "all", [PageKind.HOLDERS, PageKind.EVENTS]),
     Binding(("p", " "), _toggle_pause, "pause"),
     Binding(("down", "j"), partial(_move, 1)),

@@ -27,6 +27,7 @@ NAMES: Final = {
     "\x1b[8~": "end",
     "\x1b[5~": "page-up",
     "\x1b[6~": "page-down",
+    "\t": "tab",
     "\r": "enter",
     "\n": "enter",
     "\x7f": "backspace",

@@ -1,58 +1,131 @@
 """The rows that each page lists, in their order, and the position of the selection among them."""
 
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
+from enum import StrEnum
 from math import inf
-from typing import Any, Final, assert_never
+from typing import Any, Final, NamedTuple, assert_never
 
 from coord.admin import RecipeKind
-from coord.cli.tui.data.rows import Row
+from coord.cli.tui.data.problems import Problem, find_problems
+from coord.cli.tui.data.rows import Owner, Row
+from coord.cli.tui.data.summaries import KINDS_WITH_SUMMARY
 from coord.cli.tui.data.view import ClusterEvent, ClusterView, Directory, Topic, identify_tenure
 from coord.cli.tui.state import PageKind, PageState, RowSelection, Sort, UiState
 
 MAX_LISTED_HAND_OVERS: Final = 5  # in the list of events, unless the user asks for more
 
-_KIND_ORDER: Final = {
-    RecipeKind.ELECTION: 0,
-    RecipeKind.QUEUE: 0,
-    RecipeKind.PARTITIONS: 0,
-    RecipeKind.JOB: 0,
-    RecipeKind.LOCK: 1,  # locks come and go, so they follow the few recipes that stay
-    RecipeKind.SEMAPHORE: 1,
-    RecipeKind.LEASE: 2,
-    RecipeKind.ZNODE: 3,
-    RecipeKind.SESSION: 4,
-}
+
+class HolderGroup(StrEnum):
+    """The groups of the list of holders, in their order."""
+
+    LEADERS = "Leaders"
+    LEASES = "Leases"
+    LOCKS = "Locks"
+    KEYS = "Ephemeral keys"
+    SESSIONS = "Idle sessions"
+
+
+class Holding(NamedTuple):
+    """One line of the list of holders. A lock with several holders has a line for each holder."""
+
+    group: HolderGroup
+    row: Row
+
+    holder: Owner | None
+    """None if the lock has waiters, but its holder is not visible."""
+
+    @property
+    def holders(self) -> list[Owner]:
+        return [] if self.holder is None else [self.holder]
+
+    @property
+    def id(self) -> str:
+        """Identifier of the line. An exclusive lock keeps its identifier when its holder changes."""
+        if self.holder is not None and self.holder.permits > 1:
+            return f"{self.row.id} {self.holder.znode}"
+        return self.row.id
 
 
 def list_rows(view: ClusterView, state: UiState) -> list[Row]:
-    """Return the rows of the list of holders, filtered and sorted."""
-    rows = [row for row in view.rows if state.shows_all or row.kind is not RecipeKind.SESSION]
-    if filter_text := state.page.filter_text:
-        rows = [row for row in rows if _matches(row, filter_text)]
-    return sorted(rows, key=lambda row: (_sort_key(view, row, state.sort), not row.path, row.subject))
+    """Return the rows of all kinds except idle sessions, filtered and sorted."""
+    rows = [row for row in view.rows if row.kind is not RecipeKind.SESSION]
+    rows = [row for row in rows if _matches(row, row.holders, state.page.filter_text)]
+    return sorted(rows, key=lambda row: (_sort_key(view, row, row.holders, state.sort), row.subject, row.kind))
 
 
-def _matches(row: Row, filter_text: str) -> bool:
+def list_jobs(view: ClusterView, state: UiState) -> list[Row]:
+    """Return the queues, partitions and periodic jobs, filtered and sorted."""
+    return [row for row in list_rows(view, state) if row.kind in KINDS_WITH_SUMMARY]
+
+
+def list_problems(view: ClusterView, state: UiState) -> list[Problem]:
+    """Return the problems, the worst first. No filter hides a problem of the servers."""
+    return find_problems(view, [row for row in view.rows if _matches(row, row.holders, state.page.filter_text)])
+
+
+def list_holdings(view: ClusterView, state: UiState) -> list[Holding]:
+    """Return the lines of the list of holders, filtered, and sorted within each group."""
+    groups: dict[HolderGroup, list[Holding]] = {group: [] for group in HolderGroup}
+    for row in view.rows:
+        if row.kind in KINDS_WITH_SUMMARY or not (row.holders or row.waiters):
+            continue
+        holders: Sequence[Owner | None] = row.holders or [None]
+        for holder in holders:
+            holding = Holding(_choose_group(row, holder), row, holder)
+            if _matches(row, holding.holders, state.page.filter_text):
+                groups[holding.group].append(holding)
+    if not state.shows_all:
+        del groups[HolderGroup.SESSIONS]
+
+    def rank(holding: Holding) -> tuple[Any, str, int]:
+        number = 0 if holding.holder is None else holding.holder.number
+        return _sort_key(view, holding.row, holding.holders, state.sort), holding.row.subject, number
+
+    return [holding for members in groups.values() for holding in sorted(members, key=rank)]
+
+
+def _choose_group(row: Row, holder: Owner | None) -> HolderGroup:
+    match row.kind:
+        case RecipeKind.LOCK | RecipeKind.SEMAPHORE:
+            is_leased = holder is not None and holder.lease.kind == "lease"
+            return HolderGroup.LEASES if is_leased else HolderGroup.LOCKS
+        case RecipeKind.ELECTION:
+            return HolderGroup.LEADERS
+        case RecipeKind.SESSION:
+            return HolderGroup.SESSIONS
+        case _:
+            return HolderGroup.KEYS if row.path else HolderGroup.LEASES
+
+
+def _matches(row: Row, holders: Sequence[Owner], filter_text: str) -> bool:
+    """Return whether the text is in the path or a holder's name, or begins a word of the kind or the group."""
     if filter_text in row.path:
         return True
-    return any(filter_text in holder.name or filter_text in holder.lease.name for holder in row.holders)
+    kinds = f" {row.label}s"
+    for holder in holders:
+        if filter_text in holder.name or filter_text in holder.lease.name:
+            return True
+        if row.kind not in KINDS_WITH_SUMMARY:
+            kinds += f" {_choose_group(row, holder)}"
+        if holder.lease.kind == "lease":
+            kinds += " leases"
+    return f" {filter_text.lower()}" in kinds.lower()
 
 
-def _sort_key(view: ClusterView, row: Row, sort: Sort) -> Any:
+def _sort_key(view: ClusterView, row: Row, holders: Sequence[Owner], sort: Sort) -> Any:
     match sort:
-        case Sort.TROUBLE:
-            is_lock = row.kind in (RecipeKind.LOCK, RecipeKind.SEMAPHORE)
-            age = view.longest_hold(row) if is_lock else 0.0
-            return min(row.trouble, default=inf), _KIND_ORDER[row.kind], -age
-        case Sort.REMAINING:
-            return inf if row.remaining_ms is None else row.remaining_ms
-        case Sort.HOLDER:
-            return row.holders[0].name if row.holders else ""
         case Sort.PATH:
             return not row.path
+        case Sort.REMAINING:
+            return min((holder.lease.remaining_ms for holder in holders), default=inf)
+        case Sort.HOLDER:
+            return holders[0].name if holders else ""
+        case Sort.HELD:
+            return -max(map(view.hold_seconds, holders), default=0.0)
         case Sort.WAITING:
-            return -len(row.waiters), _KIND_ORDER[row.kind]
+            return -len(row.waiters)
         case _:
             assert_never(sort)
 
@@ -64,15 +137,15 @@ def list_events(view: ClusterView, state: UiState) -> list[ClusterEvent]:
     """
     events: list[ClusterEvent] = []
     filter_text = state.page.filter_text
-    hand_overs = 0
+    hand_overs: Counter[Topic] = Counter()
     for event in reversed(view.events):
         if event.topic is Topic.GAP:
             is_listed = not events or events[-1].topic is not Topic.GAP
         elif filter_text or state.shows_all:
             is_listed = filter_text in f"{event.text}: {event.why}"
-        elif event.topic is Topic.HAND_OVER:
-            hand_overs += 1
-            is_listed = hand_overs <= MAX_LISTED_HAND_OVERS
+        elif event.topic in (Topic.HAND_OVER, Topic.LEADER):
+            hand_overs[event.topic] += 1
+            is_listed = hand_overs[event.topic] <= MAX_LISTED_HAND_OVERS
         else:
             is_listed = True
         if is_listed:
@@ -96,12 +169,25 @@ def find_opened_row(view: ClusterView, page: PageState) -> Row | None:
     return next(iter(of_same_kind or rows), None)
 
 
+def list_lines(view: ClusterView, state: UiState) -> list[Problem | Holding]:
+    """Return the lines of the first page. The selection moves through the problems, and then through the holders."""
+    return [*list_problems(view, state), *list_holdings(view, state)]
+
+
+def find_selected_line(view: ClusterView, state: UiState) -> Problem | Holding | None:
+    """Return the selected line of the first page; None if the page is empty."""
+    lines = list_lines(view, state)
+    return lines[locate_selection([line.id for line in lines], state.page.selection)] if lines else None
+
+
 def list_row_ids(view: ClusterView, state: UiState) -> list[str]:
     """Return an id for each row of the current page that can be selected. A row keeps its id in later views."""
     page = state.page
     match page.kind:
         case PageKind.HOLDERS:
-            return [row.id for row in list_rows(view, state)]
+            return [line.id for line in list_lines(view, state)]
+        case PageKind.JOBS:
+            return [row.id for row in list_jobs(view, state)]
         case PageKind.EVENTS:
             return [event.id for event in list_events(view, state)]
         case PageKind.TREE:
@@ -130,6 +216,11 @@ def locate_selection(row_ids: Sequence[str], selection: RowSelection) -> int:
     if selection.row_id in row_ids:
         return row_ids.index(selection.row_id)
     return max(min(selection.position, len(row_ids) - 1), 0)
+
+
+def find_position(row_ids: Sequence[str], selected_id: str | None) -> int | None:
+    """Return the position of the selection in one of a page's tables; None if it is in another table."""
+    return row_ids.index(selected_id) if selected_id in row_ids else None
 
 
 def find_selected_id(view: ClusterView, state: UiState) -> str | None:

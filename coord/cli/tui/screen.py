@@ -11,7 +11,8 @@ from coord.cli.tui.pages.confirmation import render_confirmation
 from coord.cli.tui.pages.details import render_details
 from coord.cli.tui.pages.events import render_events
 from coord.cli.tui.pages.help import render_help
-from coord.cli.tui.pages.holders import render_holders
+from coord.cli.tui.pages.holders import HoldersPage
+from coord.cli.tui.pages.jobs import render_jobs
 from coord.cli.tui.pages.members import render_members_page
 from coord.cli.tui.pages.tree import render_tree
 from coord.cli.tui.pages.value import render_value
@@ -23,7 +24,8 @@ from coord.cli.tui.widgets.header import Header
 MIN_PAGE_HEIGHT: Final = 8  # lines; a shorter screen leaves out the header's second line
 
 PAGES: Final[Mapping[PageKind, Callable[[ClusterView, UiState], RenderableType]]] = {
-    PageKind.HOLDERS: render_holders,
+    PageKind.HOLDERS: HoldersPage,
+    PageKind.JOBS: render_jobs,
     PageKind.EVENTS: render_events,
     PageKind.TREE: render_tree,
     PageKind.MEMBERS: render_members_page,
@@ -43,5 +45,5 @@ def render_screen(view: ClusterView, state: UiState) -> RenderableType:
 
 
 def render_report(view: ClusterView, state: UiState) -> RenderableType:
-    """Return the header and all rows of the list of holders, for `--once`."""
-    return Group(Header(view, state), render_holders(view, state))
+    """Return the header and all problems, holders and jobs, for `--once`."""
+    return Group(Header(view, state), HoldersPage(view, state))

@@ -21,6 +21,7 @@ class PageKind(StrEnum):
     """The kinds of pages. Each has a module in `coord.cli.tui.pages`."""
 
     HOLDERS = "holders"
+    JOBS = "jobs"
     EVENTS = "events"
     TREE = "tree"
     MEMBERS = "members"
@@ -29,7 +30,13 @@ class PageKind(StrEnum):
     HELP = "help"
 
 
-MAIN_PAGES: Final = {"1": PageKind.HOLDERS, "2": PageKind.EVENTS, "3": PageKind.TREE, "4": PageKind.MEMBERS}
+MAIN_PAGES: Final = {
+    "1": PageKind.HOLDERS,
+    "2": PageKind.JOBS,
+    "3": PageKind.EVENTS,
+    "4": PageKind.TREE,
+    "5": PageKind.MEMBERS,
+}
 """The pages that have a tab in the footer, by their keys."""
 
 
@@ -63,16 +70,17 @@ class PageState:
 
 
 class Sort(StrEnum):
-    """Sort orders of the list of holders."""
+    """Sort orders of the jobs, and within each group of holders."""
 
-    TROUBLE = "trouble"
-    """Trouble first, and then by kind. Locks are sorted by age, the oldest first."""
+    PATH = "path"
 
     REMAINING = "remaining"
     """Shortest remaining time first."""
 
     HOLDER = "holder"
-    PATH = "path"
+
+    HELD = "held"
+    """Longest hold first."""
 
     WAITING = "waiting"
     """Longest queue first."""
@@ -104,7 +112,7 @@ class UiState:
     previous: tuple[PageState, ...] = ()
     """The pages to which Escape returns, the most recent last."""
 
-    sort: Sort = Sort.TROUBLE
+    sort: Sort = Sort.PATH
 
     shows_all: bool = False
     """Whether idle sessions and all routine hand-overs are listed too."""

@@ -117,8 +117,8 @@ async def test_chroot_has_its_own_paths_and_its_trouble_without_any_worker(coord
     assert [(each["kind"], each["path"], list(each["trouble"])) for each in top["holdings"]] == [
         ("quota", "/", ["quota"]),
         ("queue", "/failed", ["dead_letters"]),
-        ("queue", "/unserved", ["long_wait"]),
         ("lock", "/staging", []),
+        ("queue", "/unserved", ["long_wait"]),
         ("lease", "/up", []),
     ]
     assert listed["znodes"][1:] == ["/up"]  # after the contender

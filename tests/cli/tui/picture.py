@@ -2,11 +2,10 @@
 
     uv run python -m tests.cli.tui.picture coord/docs/images/coord-top.svg
 
-It starts a local cluster of three, and the `pods` of an application. It kills a pod, and later freezes a pod that
-holds a lock. Then `coord top` saves its screen. The command fails unless the picture shows each kind of trouble.
+It starts a local cluster of three, and the `pods` of an application. It acquires a few leases, and lets them run
+down for a while. Then `coord top` saves its screen. The command fails if the picture shows a problem.
 """
 
-import signal
 import subprocess
 import sys
 import tempfile
@@ -19,13 +18,13 @@ import trio
 from coord.testing.local.cluster import running
 from coord.testing.local.processes import end, open_process
 from coord_client import connect
-from tests.cli.tui.pods import FROZEN, PODS, SESSION_TIMEOUT, add_bad_jobs
+from tests.cli.tui.pods import PODS
 from tests.cli.tui.tmux import terminal
 
-COLUMNS, LINES = 132, 28
-BAD_JOBS_AT, POD_DIES_AT, PICTURE_AT = 8.0, 30.0, 78.0  # seconds
-MAX_ZNODES = 230  # a little more than the pods need below /webhooks
-TROUBLE = ("time runs low", "% full", "74 dead", "job held", "job waits", "long hold")
+COLUMNS, LINES = 120, 27
+PICTURE_AFTER = 45.0  # seconds
+LEASES = (("/deploy/staging", "pipeline-4812", 1800), ("/gpus/rack1-0", "ann", 60), ("/gpus/rack2-0", "bob", 120))
+"""Path, owner and TTL in seconds."""
 
 
 @asynccontextmanager
@@ -46,25 +45,18 @@ async def main(path: Path) -> None:
         async with (
             running(Path(directory)) as cluster,
             terminal(COLUMNS, LINES) as window,
-            pods(cluster.servers) as processes,
+            pods(cluster.servers),
             connect(cluster.servers, name="ada") as client,
         ):
-            begun, servers = trio.current_time(), ["--servers", cluster.servers]
-            await window.enter(" ".join([*coord, "top", *servers, "--svg", str(path.absolute())]))
-            await trio.sleep_until(begun + BAD_JOBS_AT)
-            await add_bad_jobs(client)
-            await trio.run_process([*coord, "quota", "set", "/webhooks", "--max-znodes", str(MAX_ZNODES), *servers])
-            await client.lock("/maintenance").lease("ada").acquire(900)
-            await trio.sleep_until(begun + POD_DIES_AT)
-            processes[next(name for name in PODS if name.startswith("api"))].kill()
-            await trio.sleep_until(begun + PICTURE_AT - SESSION_TIMEOUT / 2)
-            processes[FROZEN].send_signal(signal.SIGSTOP)
-            try:
-                await window.until_shown(*TROUBLE)
-                await window.press("q")
-                await window.until_prompt()
-            finally:
-                processes[FROZEN].kill()
+            await window.enter(" ".join([*coord, "top", "--servers", cluster.servers, "--svg", str(path.absolute())]))
+            for lock, owner, ttl in LEASES:
+                await client.lock(lock).lease(owner).acquire(ttl)
+            await trio.sleep(PICTURE_AFTER)
+
+            screen = await window.until_shown("Leaders 2", "Leases 3", "Locks", "Ephemeral keys 3")
+            assert "problem" not in screen, screen
+            await window.press("q")
+            await window.until_prompt()
 
 
 if __name__ == "__main__":

@@ -84,7 +84,7 @@ def status(
         uptime_s=3600.0 + at,
         wall_ms=NOON_MS + round(at * 1000),
         history=HistoryStatus(now_ms=NOON_MS + round(at * 1000)),
-        locks=LockCounts(acquisitions=round(300 * at), timeouts=round(at) // 5),
+        locks=LockCounts(acquisitions=round(300 * at), timeouts=round(at) // 5, refusals=round(2 * at)),
         requests=RequestCounts(received=received, sent=received, outstanding=0),
         latency=DurationStatistics(samples=writes, total_ms=write_ms, p50_ms=0.8 + member / 10, p99_ms=4.0 + member),
         disk=DurationStatistics(p50_ms=0.2 * member, p99_ms=2.0 * member),

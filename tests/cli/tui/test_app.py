@@ -42,12 +42,12 @@ async def test_shows_lock_shared_by_kazoo_and_coord_clients(tmp_path: Path) -> N
 
             nursery.start_soon(wait_for_it)
             async with watching(servers.address(1), window):
-                await window.until_shown("3 of 3 answer", LOCK, "1 waiting")
+                await window.until_shown("3 of 3 answer", LOCK, "Locks 1")
 
                 await window.press("Enter")
                 await window.until_shown(f"lock {LOCK} · 1 waiting", "holds  a kazoo client", "HISTORY 1")
                 await window.press("Escape")
-                await window.until_shown("HELD 1 ")
+                await window.until_shown("Locks 1")
 
                 await window.enter("/nothing like it")
                 await window.until_shown('filter "nothing like it"', "nothing matches")
@@ -64,7 +64,7 @@ async def test_shows_lock_shared_by_kazoo_and_coord_clients(tmp_path: Path) -> N
                 await window.until_shown(f"a kazoo client released {LOCK}", f"w2 acquired {LOCK}")
 
                 await client.create("/config", b"pool: 10")
-                await window.press("3")
+                await window.press("4")
                 await window.until_shown("VALUE /config", "+pool: 10")
                 await client.set("/config", b"pool: 20")
                 await window.until_shown("-pool: 10", "+pool: 20")
@@ -74,6 +74,19 @@ async def test_shows_lock_shared_by_kazoo_and_coord_clients(tmp_path: Path) -> N
             nursery.cancel_scope.cancel()
         await trio.to_thread.run_sync(kazoo.stop)
         await trio.to_thread.run_sync(kazoo.close)
+
+
+async def test_wide_screen_reads_the_timeline_of_the_selected_row(coord_address: str) -> None:
+    async with connect(coord_address) as client, client.election("/leader"), terminal(160, 30) as window:
+        async with client.lock("/gpu", name="earlier"):
+            pass
+        lease = client.lock("/gpu").lease("ann")
+        token = await lease.acquire(600)
+        await lease.create("/address")
+
+        async with watching(coord_address, window):
+            await window.press("Tab")
+            await window.until_shown(f"token    {token} ", "keys     /address", "││   earlier")
 
 
 async def test_continues_when_its_server_dies(tmp_path: Path) -> None:
@@ -139,7 +152,7 @@ async def test_signal_ends_program_cleanly(tmp_path: Path, which: signal.Signals
 
 async def test_screen_fits_after_resize(tmp_path: Path) -> None:
     async with running(tmp_path, 1) as servers, terminal(160, 50) as window, watching(servers.servers, window):
-        await window.press("4")
+        await window.press("5")
         await window.until_shown("disk p50")
         for width, height in ((40, 10), (80, 24), (120, 40)):
             await window.resize(width, height)

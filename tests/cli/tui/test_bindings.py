@@ -7,30 +7,21 @@ import pytest
 from coord.admin import DeletionReason
 from coord.cli.tui.bindings import press
 from coord.cli.tui.data.events import make_gap_event, make_tenure_events
-from coord.cli.tui.data.rows import Row
 from coord.cli.tui.data.view import NOT_LOADED, ClusterView, HolderTimeline, PageData, Topic, identify_tenure
-from coord.cli.tui.listing import find_selected_id, follow_selection, list_events, list_rows
+from coord.cli.tui.listing import find_selected_id, follow_selection, list_events, list_holdings, list_row_ids
 from coord.cli.tui.state import PageKind, PageState, RowSelection, Sort, UiState
 from tests.cli.tui.rendering import AT_ELECTION, MODEL, after, render
 from tests.cli.tui.scene import LEASES, kazoo, lease_info, model, tenure
 
 
 def paths(screen: UiState) -> list[str]:
-    return [holding.path or holding.holders[0].name for holding in list_rows(MODEL, screen)]
-
-
-def selected(screen: UiState) -> Row:
-    return next(holding for holding in MODEL.rows if holding.id == screen.page.selection.row_id)
-
-
-def test_default_order_is_trouble_first() -> None:
-    assert paths(UiState())[:3] == ["/locks/reports/2026-11-25", "/services/api/10.0.2.7:8080", "/downloads"]
+    return [holding.row.path or holding.holders[0].name for holding in list_holdings(MODEL, screen)]
 
 
 def test_sort_key_cycles_through_orders() -> None:
     orders = [after(*["s"] * times, start=UiState(sort=Sort.REMAINING)).sort for times in range(5)]
 
-    assert orders == [Sort.REMAINING, Sort.HOLDER, Sort.PATH, Sort.WAITING, Sort.TROUBLE]
+    assert orders == [Sort.REMAINING, Sort.HOLDER, Sort.HELD, Sort.WAITING, Sort.PATH]
 
 
 @pytest.mark.parametrize(
@@ -38,19 +29,20 @@ def test_sort_key_cycles_through_orders() -> None:
     [
         (Sort.REMAINING, "/locks/reports/2026-11-25"),
         (Sort.HOLDER, "/billing/invoice-run"),
+        (Sort.HELD, "/downloads"),
         (Sort.PATH, "/billing/invoice-run"),
     ],
 )
-def test_first_row_of_each_order(sort: Sort, first: str) -> None:
-    assert paths(UiState(sort=sort))[0] == first
+def test_first_lock_of_each_order(sort: Sort, first: str) -> None:
+    assert paths(UiState(sort=sort))[:3] == ["/pool/leader", "maintenance window", first]
 
 
 def test_selection_stops_at_both_ends() -> None:
-    rows = list_rows(MODEL, UiState())
+    rows = list_row_ids(MODEL, UiState())
 
-    assert selected(after("up", "k", "page-up")) is rows[0]
-    assert selected(after("end", "down", "j")) is rows[-1]
-    assert selected(after("down", "j", "up")) is rows[1]
+    assert find_selected_id(MODEL, after("up", "k", "page-up")) == rows[0]
+    assert find_selected_id(MODEL, after("end", "down", "j")) == rows[-1]
+    assert find_selected_id(MODEL, after("down", "j", "up")) == rows[1]
 
 
 def test_selection_keeps_its_holding_after_sorting() -> None:
@@ -90,7 +82,7 @@ def test_enter_shows_details_and_escape_returns() -> None:
 
 
 def test_events_can_be_filtered_but_gaps_stay() -> None:
-    screen = after("2", "/", *"expired", "enter")
+    screen = after("3", "/", *"expired", "enter")
     with_more_gaps = replace(MODEL, events=[make_gap_event(1, NOT_LOADED), *MODEL.events])
 
     assert [event.topic for event in list_events(with_more_gaps, screen)] == [Topic.LOSS, Topic.GAP]
@@ -102,14 +94,14 @@ def test_hand_overs_do_not_bury_a_loss_in_the_events_or_in_the_timeline() -> Non
     timeline = HolderTimeline("/pool/leader", routine, None, 1)
     seen = replace(MODEL, events=sorted(make_tenure_events([*routine, lost])), page=PageData(timeline), losses=[lost])
 
-    for keys in "", "2", "enter":
+    for keys in "", "3", "enter":
         assert "victim" in render(seen, after(*keys.split(), start=AT_ELECTION, seen=seen), (80, 24))
     assert after("enter", "n", start=AT_ELECTION, seen=seen).page.selection.row_id == identify_tenure(lost)
-    assert len(list_events(seen, after("2", "a", seen=seen))) == len(seen.events)
+    assert len(list_events(seen, after("3", "a", seen=seen))) == len(seen.events)
 
 
 def test_event_leads_to_its_lock_and_escape_restores_each_page() -> None:
-    filtered = after("2", "/", *"w4", "enter", "j")
+    filtered = after("3", "/", *"w4", "enter", "j")
     details = after("enter", start=filtered)
 
     assert details.page == PageState(PageKind.DETAILS, "/pool/leader")
@@ -118,14 +110,14 @@ def test_event_leads_to_its_lock_and_escape_restores_each_page() -> None:
 
 
 def test_newest_event_stays_selected_until_the_user_scrolls() -> None:
-    assert after("2", "j").page.selection.row_id == MODEL.events[-2].id
-    assert after("2", "j", "k").page.selection.row_id is None
+    assert after("3", "j").page.selection.row_id == MODEL.events[-2].id
+    assert after("3", "j", "k").page.selection.row_id is None
 
 
 def test_enter_in_the_tree_opens_the_children_or_the_value() -> None:
-    assert after("3", "enter").page == PageState(PageKind.TREE, "/bank")
-    assert after("3", "v").page == PageState(PageKind.VALUE, "/bank")
-    assert after("3", "j", "j", "enter").page == PageState(PageKind.VALUE, "/config")
+    assert after("4", "enter").page == PageState(PageKind.TREE, "/bank")
+    assert after("4", "v").page == PageState(PageKind.VALUE, "/bank")
+    assert after("4", "j", "j", "enter").page == PageState(PageKind.VALUE, "/config")
 
 
 def with_locks(*numbers: int) -> ClusterView:
@@ -164,7 +156,7 @@ def test_selection_among_the_waiters_keeps_its_position_too() -> None:
 
 
 def test_help_returns_to_the_page_that_it_has_covered() -> None:
-    tree = after("3", "j")
+    tree = after("4", "j")
 
     assert after("?", start=tree).page.kind is PageKind.HELP
     assert after("?", "?", start=tree) == after("?", "esc", start=tree) == tree
@@ -203,8 +195,12 @@ def test_only_the_whole_answer_confirms(keys: str) -> None:
     assert after(*keys.split(), "enter").confirmation is None
 
 
+def test_row_of_one_of_several_holders_revokes_that_holder() -> None:
+    assert confirmed(after(*"Gxyes", "enter", start=UiState(PageState(filter_text="loader 1")))) == "loader 1"
+
+
 def test_one_of_several_holders_or_a_waiting_client_must_be_selected() -> None:
-    choosing = after("x", start=UiState(PageState(selection=RowSelection("semaphore /downloads"))))
+    choosing = after("x", start=UiState(PageState(selection=RowSelection("problem semaphore /downloads"))))
 
     assert choosing.confirmation is None
     assert confirmed(after(*"jxyes", "enter", start=choosing)) == "loader 1"

@@ -150,6 +150,15 @@ async def test_too_many_hand_overs_are_a_gap_and_hide_no_older_loss(
     assert [each.name for each in model.list_past_holders("/quiet")] == ["victim"]
 
 
+async def test_too_many_hand_overs_hide_no_new_leader(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(history, "MAX_HAND_OVERS", 2)
+    async with client.election("/scheduler", name="ann"):
+        for name in "abcd":
+            await hold_briefly(client, name)
+
+        assert "ann leader /scheduler" in stories(await updated(HistoryFollower(), client))
+
+
 async def test_idle_queue_stays_listed_until_it_is_deleted(client: Client) -> None:
     follower, queue = HistoryFollower(), client.queue("/mails")
     await queue.put_all([b"1", b"2", b"3"])

@@ -14,6 +14,7 @@ from rich.cells import cell_len
 from coord.admin import DeletionReason
 from coord.cli.tui.data.view import ClusterView, HolderTimeline, PageData
 from coord.cli.tui.state import PageKind, PageState, RowSelection, Sort, UiState
+from coord.cli.tui.widgets.text import FRAME_WIDTH
 from tests.cli.tui.rendering import AT_ELECTION, Size, after, render, render_segments
 from tests.cli.tui.scene import kazoo, lease_info, model, status, tenure, with_policies
 
@@ -76,7 +77,7 @@ def test_lost_members(lost: dict[int, str], name: str) -> None:
 @pytest.mark.parametrize(("size", "name"), [(SMALL, "policies-small"), (USUAL, "policies"), (WIDE, "policies-wide")])
 def test_subtrees_with_a_policy(size: Size, name: str) -> None:
     """Member 3 was partitioned and is back: it has writes to merge, and is not in the chain yet."""
-    check(render(with_policies(model()), after("4") if size is WIDE else UiState(), size), name)
+    check(render(with_policies(model()), UiState() if size is USUAL else after("5"), size), name)
 
 
 @pytest.mark.parametrize(
@@ -88,7 +89,7 @@ def test_tiny_screen(keys: str, name: str) -> None:
 
 
 @pytest.mark.parametrize(("size", "suffix"), [(USUAL, ""), (WIDE, "-wide")])
-@pytest.mark.parametrize(("keys", "name"), [("2 j", "events"), ("3 j j", "tree"), ("3 j j enter", "value")])
+@pytest.mark.parametrize(("keys", "name"), [("3 j", "events"), ("4 j j", "tree"), ("4 j j enter", "value")])
 def test_other_views(keys: str, name: str, size: Size, suffix: str) -> None:
     check(render(model(), after(*keys.split()), size), name + suffix)
 
@@ -130,7 +131,7 @@ def test_without_height_all_lines_are_shown() -> None:
     """Used for `--once`, where the user cannot scroll."""
     many = [lease_info(number, f"w{number}", f"/services/{number:04}") for number in range(300)]
 
-    lines = render(model(leases=many), UiState(sort=Sort.PATH), (80, None)).split("\n")
+    lines = render(model(leases=many), UiState(), (80, None)).split("\n")
 
     assert sum("/services/" in line for line in lines) == 300
     assert not any("quit" in line for line in lines)
@@ -142,16 +143,16 @@ def test_selected_line_is_always_visible() -> None:
     seen = model(leases=leases)
 
     for number in (0, 3, 499, 998, 999):
-        text = render(
-            seen, UiState(PageState(selection=RowSelection(f"znode /service-{number:04}")), sort=Sort.PATH), USUAL
-        )
-        (line,) = [line for line in text.split("\n") if line.startswith("▶")]
+        text = render(seen, UiState(PageState(selection=RowSelection(f"znode /service-{number:04}"))), USUAL)
+        (line,) = [line for line in text.split("\n") if "▶" in line]
         assert f"/service-{number:04}" in line
 
 
 @pytest.mark.ci
 @pytest.mark.parametrize("size", [(width, height) for width in (1, 20, 40, 61, 132, 300) for height in (1, 5, 12, 80)])
-@pytest.mark.parametrize("keys", ["", "end enter", "j j enter", "?", "x", "2 end", "4", "3 j j", "3 j j v end", "/ a"])
+@pytest.mark.parametrize(
+    "keys", ["", "end enter", "j j enter", "?", "x", "2", "3 end", "5", "4 j j", "4 j j v end", "/ a"]
+)
 def test_every_page_is_drawn_at_every_size(size: Size, keys: str) -> None:
     """The footer stays at the bottom, because it has the key that quits, or the prompt for an answer."""
     for state in after(*keys.split()), after(*keys.split(), start=AT_ELECTION):
@@ -164,7 +165,7 @@ def test_every_page_is_drawn_at_every_size(size: Size, keys: str) -> None:
 @pytest.mark.parametrize("keys", ["", "enter", "x"])
 def test_names_of_clients_are_neither_markup_nor_control_characters(keys: str) -> None:
     """Any client may write names, paths and data, and a terminal executes the escape sequences that it receives."""
-    view = model(leases=[lease_info(1, "[red]:smile:\x1b[2J\r\n", "/[/bold]\x1b]0;owned\x07")])
+    view = model(leases=[lease_info(1, "[red]:smile:\x1b[2J\r\n", "/[/bold]\x1b]0;owned\x07", remaining=1)])
 
     text = render(view, after(*keys.split(), seen=view), WIDE)
 
@@ -175,28 +176,29 @@ def test_names_of_clients_are_neither_markup_nor_control_characters(keys: str) -
 
 def test_screen_is_readable_without_colours() -> None:
     """The text alone must show the leader, lost members and expiring leases."""
-    text = render(model(lost={3: "no answer"}), UiState(), WIDE)
+    text = render(model(lost={3: "no answer"}), UiState(), (170, None))
 
     assert re.search(r"★ +2 +leader", text)
     assert re.search(r"✗ +3 +no answer 7.0 s", text)
-    assert re.search(r"! .* 1.4 s .* time runs low", text)
+    assert re.search(r"! .* is not renewing, 1.4 s left", text)
 
 
-@pytest.mark.parametrize("keys", ["j", "end", "2", "3", "enter"])
+@pytest.mark.parametrize("keys", ["j", "end", "3", "4", "enter"])
 def test_selection_is_one_bar_across_the_screen(keys: str) -> None:
     lines = render_segments(model(), after(keys), USUAL)
 
-    (bar,) = [line for line in lines if line[0].text.startswith("▶")]
+    (bar,) = [line for line in lines if any("▶" in segment.text for segment in line)]
 
-    assert all(segment.style and segment.style.reverse and not segment.style.dim for segment in bar)
-    assert sum(segment.cell_length for segment in bar) == USUAL[0]
+    selected = [segment for segment in bar if segment.style and segment.style.reverse and not segment.style.dim]
+    assert sum(segment.cell_length for segment in selected) >= USUAL[0] - FRAME_WIDTH
+    assert len({segment.style.color for segment in selected if segment.style}) == 1
 
 
 def test_zxids_of_a_restored_cluster_are_not_cut() -> None:
     zxid, seen = 1_885_950_000_000_123, model()
     restored = [replace(each, status=status(number, applied=zxid)) for number, each in enumerate(seen.members, 1)]
 
-    assert render(replace(seen, members=restored), after("4"), WIDE).count(f"{zxid}  {zxid}") == 3
+    assert render(replace(seen, members=restored), after("5"), WIDE).count(f"{zxid}  {zxid}") == 3
 
 
 def test_session_that_an_incomplete_list_lacks_is_not_called_ended() -> None:

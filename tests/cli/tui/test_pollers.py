@@ -12,10 +12,11 @@ from coord.cli.common.survey import NO_ANSWER, NOT_COORD, OTHER_CLUSTER
 from coord.cli.tui.data import pollers
 from coord.cli.tui.data.pollers import ANSWER_TIMEOUT, ClusterPoller, open_poller
 from coord.cli.tui.data.samples import Samples
+from coord.cli.tui.data.snapshot import read_snapshot
 from coord.cli.tui.data.view import LATE, Sample, ServerAnswer
 from coord.core.frontend import pages
 from coord.testing.local.cluster import LocalCluster, running
-from coord_client import Create, connect
+from coord_client import CREATOR_ALL_ACL, Create, connect
 from coord_protocol.address import Address
 from coord_protocol.extensions import LeaseInfo
 from tests.e2e.clusters import TEST_TIMEOUT, paused
@@ -190,3 +191,15 @@ async def test_plain_zookeeper_is_reported(zookeeper_address: str) -> None:
 
     assert [answer.why_silent for answer in sample.answers] == [NOT_COORD]
     assert "plain ZooKeeper" in cluster.answers[0].problem
+
+
+@pytest.mark.parametrize(("chroot", "path"), [("", "/bank/gpu"), ("/bank", "/gpu")])
+async def test_leases_that_acls_hide_have_no_row(remote_address: str, chroot: str, path: str) -> None:
+    async with connect(remote_address, auth=[("digest", "shop:secret")]) as client:
+        await client.create("/shop", acl=CREATOR_ALL_ACL)
+        for lock in "/shop/gpu", "/bank/gpu":
+            await client.lock(lock).lease("ann").acquire(60)
+
+        view, _ = await read_snapshot(ClusterOptions(remote_address + chroot), 0.0)
+
+    assert [row.subject for row in view.rows if row.kind != "session"] == [path]

@@ -107,7 +107,7 @@ async def test_recipes_of_kazoo_are_shown_with_names_at_80_columns(coord_address
         "/r": "lock reader",
     }
     words = render(model, UiState(PageState(filter_text="billing")), (80, 24)).split()
-    assert "lock /reports/nightly billing-7d9f8c6b54-x2x9q" in " ".join(words)
+    assert "/reports/nightly billing-7d9f8c6b54-x2x9q" in " ".join(words)
 
 
 async def test_semaphores_and_parties_of_kazoo_are_plain_znodes(coord_address: str, kazoo: KazooClient) -> None:

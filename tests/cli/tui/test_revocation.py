@@ -1,14 +1,8 @@
 """Tests of closing sessions and revoking leases from the screen."""
 
-import tempfile
-from collections.abc import Iterator
-from pathlib import Path
-
 import pytest
 from kazoo.client import KazooClient
-from kazoo.security import make_digest_acl_credential
 
-import coord
 from coord.admin import Admin
 from coord.cli.tui.revocation import explain_missing_rights, revoke
 from coord.cli.tui.state import UiState
@@ -16,16 +10,6 @@ from coord_client import Client, LeaseInfo, connect
 from tests.cli.tui.rendering import render
 from tests.cli.tui.scene import model
 from tests.cli.tui.tmux import terminal, watching
-
-
-@pytest.fixture
-def remote_address(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
-    """Address of a server whose operator socket cannot be reached, as if it were on another machine."""
-    too_long = tmp_path / ("x" * 100)  # too long for the path of a Unix socket
-    too_long.mkdir()
-    monkeypatch.setattr(tempfile, "tempdir", str(too_long))
-    with coord.embedded(super_digest=make_digest_acl_credential("super", "secret")) as server:
-        yield server.address
 
 
 async def granted(client: Client) -> tuple[LeaseInfo, str]:
@@ -108,7 +92,7 @@ async def test_confirmed_session_is_revoked_although_the_lock_has_moved(remote_a
         lock.acquire()
         second.Lock("/wide", "\u3164" * 300).acquire()  # 0 cells for rich, 600 for tmux
         async with terminal(40, 10, COORD_AUTH="digest:super:secret") as window, watching(remote_address, window):
-            await window.until_shown("HELD 2", "/report", "worker-1", "/wide")
+            await window.until_shown("/report", "worker-1", "/wide")
             await window.press("x")
             await window.until_shown(f"revoke session {session:#x}?", "worker-1", "deleted: 1")
 

@@ -1,6 +1,5 @@
-"""Tests of what the screen calls trouble, and that a healthy screen is quiet."""
+"""Tests of what the screen calls trouble."""
 
-import re
 from collections.abc import Mapping
 from dataclasses import replace
 from random import Random
@@ -9,21 +8,19 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from rich.cells import cell_len
-from rich.style import Style
 
 from coord.cli.common.survey import NO_ANSWER, OTHER_CLUSTER
 from coord.cli.tui.data.rows import ZnodeInfo
 from coord.cli.tui.data.samples import Samples
 from coord.cli.tui.data.trouble import TroubleRules, flag_trouble
 from coord.cli.tui.data.view import ClusterEvent, ClusterView, Sample, ServerAnswer, Topic
-from coord.cli.tui.listing import list_rows
+from coord.cli.tui.listing import list_holdings, list_rows
 from coord.cli.tui.state import UiState
 from coord.cli.tui.widgets.names import shorten_names
-from coord.cli.tui.widgets.styles import TROUBLE, URGENT
 from coord_protocol.extensions import LeaseInfo
 from coord_protocol.locks import Mark
-from tests.cli.tui.rendering import after, render, render_segments
-from tests.cli.tui.scene import ADDRESSES, NOON_MS, candidate, kazoo, lease_info, status
+from tests.cli.tui.rendering import after, render
+from tests.cli.tui.scene import ADDRESSES, NOON_MS, kazoo, lease_info, status
 
 DAY_MS = 86_400_000
 CLAIM = "/jobs/items/item-100-000000000{0}/claim-{0}"
@@ -37,7 +34,8 @@ def seen(*leases: LeaseInfo, age_ms: int = DAY_MS, others: tuple[ServerAnswer, .
 
 
 def trouble(model: ClusterView) -> list[tuple[str, list[str]]]:
-    return [(row.path, list(row.trouble.values())) for row in list_rows(model, UiState())]
+    rows = sorted(list_rows(model, UiState()), key=lambda row: not row.trouble)
+    return [(row.path, list(row.trouble.values())) for row in rows]
 
 
 def with_ages(ages: Mapping[str, float], rules: TroubleRules = TroubleRules()) -> ClusterView:  # noqa: B008  (frozen)
@@ -46,16 +44,6 @@ def with_ages(ages: Mapping[str, float], rules: TroubleRules = TroubleRules()) -
     infos = {znode: ZnodeInfo(1, NOON_MS - round(age * 1000), b"", 0) for znode, age in ages.items()}
     answers = [ServerAnswer(address, status(member)) for member, address in ADDRESSES.items()]
     return flag_trouble(Samples().observe(Sample(0.0, answers, leases, infos)), rules)
-
-
-def test_healthy_screen_has_no_loud_colour_and_two_lines_for_the_cluster() -> None:
-    model = with_ages({candidate("/scheduler", 1): 86_400, candidate("/scheduler", 2): 86_400, kazoo("/lock", 1): 5})
-
-    lines = render_segments(model, UiState(), (80, 24))
-
-    colours = {segment.style.color for line in lines for segment in line if segment.style}
-    assert not colours & {Style.parse(TROUBLE).color, Style.parse(URGENT).color}
-    assert render(model, UiState(), (80, 24)).split("\n")[2].startswith("HELD 2 ─")
 
 
 def test_details_of_a_deadlocked_lock_name_the_other_lock() -> None:
@@ -69,7 +57,7 @@ def test_details_of_a_deadlocked_lock_name_the_other_lock() -> None:
     assert "it also waits for /bob" in details_of_ann
 
 
-def test_trouble_comes_first_and_names_its_holder() -> None:
+def test_trouble_names_its_holder() -> None:
     model = seen(
         lease_info(1, "quiet", "/a", kazoo("/waited", 1), kazoo("/shared", 1, "__rlock__")),
         lease_info(2, "frozen", kazoo("/shared", 2, "__rlock__"), remaining=3.0),
@@ -77,12 +65,11 @@ def test_trouble_comes_first_and_names_its_holder() -> None:
     )
 
     assert trouble(model) == [
-        ("/shared", ["time runs low", "long hold"]),
-        ("/waited", ["long hold, 1 waiting"]),
-        ("/jobs", ["job held 1d"]),
+        ("/jobs", ["a job has run for 1d"]),
+        ("/shared", ["frozen is not renewing, 3.0 s left", "held for 1d by quiet"]),
+        ("/waited", ["held for 1d by quiet, 1 waiting"]),
         ("/a", []),
     ]
-    assert "▶! lock /shared frozen +1 ≤1d00h time runs low" in " ".join(render(model, UiState(), (80, 24)).split())
 
 
 @pytest.mark.parametrize("path", ["/accounts/7", "/locks/leaderboard", "/billing/electricity", "/jobs"])
@@ -91,7 +78,7 @@ def test_long_hold_is_trouble_at_any_path_even_without_a_waiter(path: str, marke
     """The waiters of a stuck lock keep timing out. At /jobs, the lock shares its path with a queue."""
     model = with_ages({kazoo(path, 0, marker): 61, CLAIM.format(1): 1})
 
-    assert trouble(model) == [(path, ["long hold"]), ("/jobs", [])]
+    assert trouble(model) == [(path, ["held for 1m by w1"]), ("/jobs", [])]
 
 
 def test_old_lease_is_no_trouble_even_with_a_waiter_and_near_its_end() -> None:
@@ -109,7 +96,7 @@ def test_long_hold_next_to_a_lease_names_the_session() -> None:
         lease_info(2, "hung", kazoo("/shared", 2, "__rlock__")),
     )
 
-    assert trouble(model) == [("/shared", ["long hold"])]
+    assert trouble(model) == [("/shared", ["held for 1d by hung"])]
     assert model.rows[0].holders[0].name == "hung"
 
 
@@ -121,12 +108,12 @@ def test_contender_that_moves_during_a_sample_is_shown_once() -> None:
     assert [owner.name for owner in row.owners] == ["run-1"]
 
 
-def test_hung_periodic_job_is_trouble_but_an_owned_partition_is_not() -> None:
-    model = with_ages(
-        {f"/report/lock/{Mark.JOB}__lock__{0:010}": 61, f"/shards/owners/1/{Mark.PARTITION}__lock__{0:010}": 61}
-    )
+@pytest.mark.parametrize(("age", "expected"), [(3599, []), (3600, ["held for 1h by w1, 1 waiting"])])
+def test_periodic_job_is_trouble_after_an_hour_but_a_partition_never(age: int, expected: list[str]) -> None:
+    workers = [f"/report/lock/{Mark.JOB}__lock__{number:010}" for number in (0, 1)]
+    model = with_ages(dict.fromkeys([*workers, f"/shards/owners/1/{Mark.PARTITION}__lock__{0:010}"], age))
 
-    assert trouble(model) == [("/report", ["long hold"]), ("/shards", [])]
+    assert trouble(model) == [("/report", expected), ("/shards", [])]
 
 
 def test_hold_counts_from_the_grant_and_a_long_wait_is_trouble_of_its_own() -> None:
@@ -141,8 +128,9 @@ def test_waiter_that_has_just_got_the_lock_is_no_long_hold_before_the_history_is
     infos = {lease.znodes[0]: ZnodeInfo(1, NOON_MS - 90_000, b"", 0) for lease in leases}
     samples = Samples()
     samples.observe(Sample(0.0, [ServerAnswer(ADDRESSES[2], status(2, 0))], leases, infos))
+    answers = [ServerAnswer(address, status(member, 1)) for member, address in ADDRESSES.items()]
 
-    view = samples.observe(Sample(1.0, [ServerAnswer(ADDRESSES[2], status(2, 1))], leases[1:], infos))
+    view = samples.observe(Sample(1.0, answers, leases[1:], infos))
 
     assert trouble(flag_trouble(view, TroubleRules())) == [("/hot", ["1 waiting for 1m"])]
 
@@ -152,21 +140,7 @@ def test_operator_can_declare_the_locks_of_a_subtree_to_be_elections() -> None:
 
     model = with_ages(ages, TroubleRules(elections=["/spark"]))
 
-    assert trouble(model) == [("/sparkle", ["long hold"]), ("/spark/leader", [])]
-
-
-@pytest.mark.parametrize("width", [40, 80, 120, 200])
-def test_locks_are_sorted_by_age_which_every_width_shows(width: int) -> None:
-    model = with_ages({kazoo("/a", 0): 1, kazoo("/b", 0): 70, kazoo("/c", 0): 30, kazoo("/d", 0): 125})
-
-    text = render(model, UiState(), (width, 24))
-
-    assert re.findall(r"(/\w) +w\d +(\d+m\d+s|[\d.]+ s)", text) == [
-        ("/d", "2m05s"),
-        ("/b", "1m10s"),
-        ("/c", "30.0 s"),
-        ("/a", "1.0 s"),
-    ]
+    assert trouble(model) == [("/sparkle", ["held for 16m by w3"]), ("/spark/leader", [])]
 
 
 def test_short_wait_and_young_job_are_no_trouble() -> None:
@@ -176,10 +150,10 @@ def test_short_wait_and_young_job_are_no_trouble() -> None:
 
 
 def test_rows_keep_their_order_while_times_and_queues_change() -> None:
-    def order(rng: Random) -> list[tuple[str, list[str]]]:
+    def order(rng: Random) -> list[str]:
         waiting = [lease_info(100 + n, "w", kazoo(f"/{rng.randrange(9)}", n + 1)) for n in range(9)]
-        holding = [lease_info(n, "h", kazoo(f"/{n}", 0), remaining=rng.uniform(4, 10)) for n in range(9)]
-        return trouble(seen(*holding, *waiting, age_ms=0))
+        holding = [lease_info(n, "h", kazoo(f"/{n}", 0), remaining=rng.uniform(1, 10)) for n in range(9)]
+        return [line.id for line in list_holdings(seen(*rng.sample(holding, 9), *waiting, age_ms=0), UiState())]
 
     assert order(Random(1)) == order(Random(2))
 
@@ -207,10 +181,10 @@ def test_event_keeps_the_number_of_its_item() -> None:
 
 
 def test_names_use_the_free_width() -> None:
-    name, path = "webhooks-worker-7d9f8b6c5d-x2k4p-" * 2, "/long" * 12
+    name, path = "webhooks-worker-7d9f8b6c5d-x2k4p-" * 2, "/long" * 6
     model = replace(seen(lease_info(1, name, path)), events=())
 
-    assert {name, path} <= set(render(model, UiState(), (200, 24)).split())
+    assert {name, path} <= set(render(model, UiState(), (159, 24)).split())
 
 
 @given(

@@ -3,6 +3,7 @@
 view          `ClusterView` and its parts
 rows          groups the znodes of all sessions and leases into locks, queues and other rows
 trouble       decides which rows are in trouble
+problems      lists the problems of the cluster and of its rows, the worst first
 events        turns the members' reports and past holders into events
 pollers       takes a `Sample` of all members, with one long-lived session for each
 znode_cache   reads the names and creation times of ephemeral znodes

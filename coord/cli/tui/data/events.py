@@ -92,9 +92,8 @@ def make_tenure_events(tenures: Iterable[Tenure]) -> Iterator[ClusterEvent]:
         # The beginning of the tenure.
         if tenure.since is not None and tenure.kind is not RecipeKind.QUEUE:
             verb = _VERBS.get(tenure.kind, "acquired")
-            yield ClusterEvent(
-                to_epoch_ms(tenure.since), order, Topic.HAND_OVER, f"{name} {verb} {what}", "", tenure.path
-            )
+            topic = Topic.LEADER if tenure.kind is RecipeKind.ELECTION else Topic.HAND_OVER
+            yield ClusterEvent(to_epoch_ms(tenure.since), order, topic, f"{name} {verb} {what}", "", tenure.path)
         if tenure.until is None:
             continue
 
@@ -104,6 +103,10 @@ def make_tenure_events(tenures: Iterable[Tenure]) -> Iterator[ClusterEvent]:
         if tenure.is_loss:
             loss = ClusterEvent(until_ms, 0, Topic.LOSS, f"{name} lost", why, tenure.path, is_trouble=True)
             lost_parts[loss, tenure.recipe].append(tenure.part)
+            continue
+        if tenure.reason is DeletionReason.EXPIRED:
+            text = f"{name}'s lease on {what} expired"
+            yield ClusterEvent(until_ms, order + 1, Topic.HAND_OVER, text, "", tenure.path)
             continue
         if tenure.since is not None and tenure.reason is DeletionReason.RELEASED:
             why = f"held for {duration((tenure.until - tenure.since).total_seconds())}"

@@ -201,12 +201,13 @@ class HistoryFollower:
             return
         unread.until_ms = min(unread.until_ms, to_epoch_ms(change.time))
 
-        # Skip routine changes. A loss is never skipped.
+        # Skip routine changes. A loss or a change of leader is never skipped.
         tenure = make_tenure(PastHolder(znode, part, znode.creation))
         is_frequent = recipe.kind in (RecipeKind.QUEUE, RecipeKind.ZNODE)
         if is_frequent and tenure.reason in (None, DeletionReason.RELEASED):
             return  # sessions create and delete such znodes all the time
-        if not tenure.is_loss and not self._admit_hand_over(unread):
+        is_routine = not tenure.is_loss and recipe.kind is not RecipeKind.ELECTION
+        if is_routine and not self._admit_hand_over(unread):
             return
 
         if recipe.kind in KINDS_WITH_CONTENDERS:
@@ -230,9 +231,13 @@ class HistoryFollower:
         return not unread.only_losses
 
     async def _read_changed_locks(self, client: Client, view: ClusterView, seconds: float) -> None:
-        """Read the holders of the changed locks, beginning with the locks that may have been lost."""
+        """Read the holders of the changed locks, beginning with elections and the locks that may have been lost."""
+
+        def is_routine(recipe: Recipe) -> bool:
+            return recipe.kind is not RecipeKind.ELECTION and not self._changed_locks[recipe].lost
+
         deadline = trio.current_time() + seconds
-        for recipe in sorted(self._changed_locks, key=lambda recipe: not self._changed_locks[recipe].lost):
+        for recipe in sorted(self._changed_locks, key=is_routine):
             # Move the lock to the end, so that other locks come first next time if the query fails.
             self._changed_locks[recipe] = self._changed_locks.pop(recipe)
             await self._read_holders(client, recipe, self._changed_locks[recipe], view.wall_ms)

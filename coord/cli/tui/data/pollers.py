@@ -288,6 +288,7 @@ class ClusterPoller:
                 continue
 
             is_filtered = any(lease.is_filtered for lease in leases)
+            leases = [lease for lease in leases if lease.znodes or not lease.is_filtered]  # drop other applications
             leases = _apply_chroot(leases, self._servers.chroot)
             with trio.move_on_after(ANSWER_TIMEOUT):
                 await self._cache.update(client, leases, urgent_znodes)

@@ -11,6 +11,7 @@ from coord.admin import Actor, RecipeKind
 from coord.admin.recognition import Recipe, RecipePart, choose_part, decode_name, plain_kind, recognize_ephemeral
 from coord.cli.common.client_names import format_client
 from coord.core.state.znodes.quotas import QuotaUse
+from coord.core.status import OverloadedLock
 from coord_protocol.extensions import LeaseInfo
 from coord_protocol.locks import MAX_PERMITS, count_holders, parse_contender
 from coord_protocol.paths import parent_of
@@ -87,6 +88,7 @@ class Trouble(IntEnum):
 
     EXPIRING = auto()
     LONG_HOLD = auto()
+    TIMEOUTS = auto()
     QUOTA = auto()
     DEAD_LETTERS = auto()
     OLD_JOB = auto()
@@ -106,7 +108,7 @@ class Summary(NamedTuple):
 
 
 class Row(NamedTuple):
-    """One line of the list of holders: a recipe in use, a znode, a lease, a session, or a nearly full quota."""
+    """A recipe in use, a znode, a lease, a session, or a nearly full quota."""
 
     path: str
     """Path of the recipe or znode; "" for a session or lease without znodes."""
@@ -128,6 +130,9 @@ class Row(NamedTuple):
     quota: QuotaUse | None = None
     """The quota of the znode, if the row is about that quota."""
 
+    overload: OverloadedLock | None = None
+    """The recent timeouts of a lock whose waiters keep timing out."""
+
     @property
     def label(self) -> str:
         """The kind, as the list shows it."""
@@ -141,7 +146,7 @@ class Row(NamedTuple):
     @property
     def id(self) -> str:
         """Identifier that is unique in a list, and stays the same in later lists. Two recipes can share a path."""
-        return f"{self.label} {self.subject}"
+        return f"quota {self.quota.path}" if self.quota else f"{self.kind} {self.subject}"
 
     @property
     def owners(self) -> list[Owner]:

@@ -6,7 +6,7 @@ earlier sample, or if the server has restarted in between.
 
 import math
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
@@ -15,7 +15,7 @@ from coord.cli.common.survey import NO_ANSWER, find_member_ids
 from coord.cli.tui.data.events import MemberEvents
 from coord.cli.tui.data.rows import Row, build_rows
 from coord.cli.tui.data.view import HIDDEN, LATE, ClusterView, MemberView, Sample, ServerAnswer
-from coord.core.status import ServerStatus
+from coord.core.status import LockCounts, ServerStatus
 
 MAX_SAMPLES: Final = 240  # more than the width of any sparkline
 TIMEOUT_WINDOW: Final = 60.0  # seconds over which the rate of timeouts is averaged
@@ -57,7 +57,7 @@ class Rates:
 
 
 class LockRates:
-    """The rates of acquisitions and timeouts, from the lock counters of one server."""
+    """The rates of acquisitions, timeouts and refusals, from the lock counters of one server."""
 
     def __init__(self) -> None:
         self._recent: deque[ServerStatus] = deque()
@@ -80,12 +80,12 @@ class LockRates:
         newest = self._recent[-1]
         return (newest.locks.acquisitions - previous.locks.acquisitions) / (newest.uptime_s - previous.uptime_s)
 
-    def timeouts_per_minute(self) -> float | None:
+    def per_minute(self, counter: Callable[[LockCounts], int]) -> float | None:
         if len(self._recent) < 2:
             return None
         oldest = self._recent[0]
         newest = self._recent[-1]
-        return 60 * (newest.locks.timeouts - oldest.locks.timeouts) / (newest.uptime_s - oldest.uptime_s)
+        return 60 * (counter(newest.locks) - counter(oldest.locks)) / (newest.uptime_s - oldest.uptime_s)
 
 
 def _is_same_process(old: ServerStatus, new: ServerStatus) -> bool:
@@ -99,6 +99,7 @@ def _has_comparable_counters(old: ServerStatus, new: ServerStatus) -> bool:
         _is_same_process(old, new)
         and new.locks.acquisitions >= old.locks.acquisitions
         and new.locks.timeouts >= old.locks.timeouts
+        and new.locks.refusals >= old.locks.refusals
     )
 
 
@@ -153,7 +154,8 @@ class Samples:
             are_rows_old=sample.leases is None,
             why_incomplete=_why_incomplete(sample),
             locks_per_second=self._lock_rates.locks_per_second(),
-            timeouts_per_minute=self._lock_rates.timeouts_per_minute(),
+            timeouts_per_minute=self._lock_rates.per_minute(lambda locks: locks.timeouts),
+            refusals_per_minute=self._lock_rates.per_minute(lambda locks: locks.refusals),
             requests=tuple(self._requests),
             latency_ms=tuple(self._latency_ms),
             events=self._events.trim_and_list(),

@@ -5,10 +5,11 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from coord.admin import RecipeKind
-from coord.admin.recognition import LOCK_KINDS
-from coord.cli.common.formatting import count
+from coord.cli.common.chroot import within_chroot
+from coord.cli.common.formatting import count, duration, quantity
 from coord.cli.tui.data.rows import Owner, Row, Trouble
 from coord.cli.tui.data.view import ClusterView
+from coord.core.state.znodes.lock_statistics import MAX_NORMAL_JOB_SECONDS
 from coord_protocol.paths import is_within
 
 LOW_TIME_SHARE: Final = 1 / 3
@@ -36,12 +37,29 @@ class TroubleRules:
 def flag_trouble(view: ClusterView, rules: TroubleRules) -> ClusterView:
     """Return the view with the trouble of each row. In each row, the most worrying holder comes first."""
     rows = []
-    for row in view.rows:
+    for row in _add_overloads(view):
         if row.kind is RecipeKind.LOCK and any(is_within(row.path, subtree) for subtree in rules.elections):
             rows.append(_flag_row(view, row._replace(kind=RecipeKind.ELECTION), rules.slow))
         else:
             rows.append(_flag_row(view, row, rules.slow))
     return replace(view, rows=rows)
+
+
+def _add_overloads(view: ClusterView) -> list[Row]:
+    """Return the rows with the timeouts that the servers report. An overloaded lock has a row even while it is free."""
+    status = max(view.statuses, key=lambda status: (not status.is_filtered, status.member == view.leader), default=None)
+    overloads = {}
+    for lock in () if status is None else status.overloaded_locks:
+        for path in within_chroot([lock.path], view.chroot):
+            overloads[path] = lock
+
+    rows = []
+    for row in view.rows:
+        if row.path in overloads and row.kind in (RecipeKind.LOCK, RecipeKind.SEMAPHORE):
+            rows.append(row._replace(overload=overloads.pop(row.path)))
+        else:
+            rows.append(row)
+    return rows + [Row(path, RecipeKind.LOCK, overload=lock) for path, lock in overloads.items()]
 
 
 def is_running_low(owner: Owner) -> bool:
@@ -50,7 +68,7 @@ def is_running_low(owner: Owner) -> bool:
 
 
 def _flag_row(view: ClusterView, row: Row, slow: float) -> Row:
-    trouble = dict(_find_trouble(view, row, slow))
+    trouble = dict(sorted(_find_trouble(view, row, slow)))
     if not trouble:
         return row
 
@@ -62,30 +80,46 @@ def _flag_row(view: ClusterView, row: Row, slow: float) -> Row:
 
 
 def _find_trouble(view: ClusterView, row: Row, slow: float) -> Iterator[tuple[Trouble, str]]:
-    """Yield each kind of trouble with its text, in the order of `Trouble`."""
-    if any(map(is_running_low, row.holders)):
-        yield Trouble.EXPIRING, "time runs low"
+    """Yield each kind of trouble with its text."""
     if row.quota:
-        yield Trouble.QUOTA, f"{row.quota.fraction:.0%} full"
+        yield Trouble.QUOTA, f"quota {row.quota.fraction:.0%} full"
+    if row.summary.dead_letters:
+        yield Trouble.DEAD_LETTERS, quantity(row.summary.dead_letters, "dead letter")
+    if view.leader is None or row.kind is RecipeKind.SESSION:
+        return  # without a quorum, no client can renew or release anything, and an idle session has nothing to lose
+
+    if silent := [holder for holder in row.holders if is_running_low(holder)]:
+        left = duration(silent[0].lease.remaining_ms / 1000)
+        yield Trouble.EXPIRING, f"{silent[0].name} is not renewing, {left} left"
+
+    match row.kind:
+        case RecipeKind.LOCK | RecipeKind.SEMAPHORE:
+            yield from _find_lock_trouble(view, row, slow)
+        case RecipeKind.JOB:
+            yield from _find_lock_trouble(view, row, max(slow, MAX_NORMAL_JOB_SECONDS))
+        case RecipeKind.QUEUE:
+            if (held := view.longest_hold(row)) >= slow:
+                yield Trouble.OLD_JOB, f"a job has run for {_format_roughly(held)}"
+            if row.summary.oldest_due_age >= slow:
+                yield Trouble.LONG_WAIT, f"a job has waited for {_format_roughly(row.summary.oldest_due_age)}"
+
+
+def _find_lock_trouble(view: ClusterView, row: Row, slow: float) -> Iterator[tuple[Trouble, str]]:
+    if row.overload:
+        requests = row.overload.timeouts + row.overload.acquisitions
+        yield Trouble.TIMEOUTS, f"{count(row.overload.timeouts)} of {count(requests)} recent requests timed out"
 
     # A lease is meant to last long, and ends by itself, so neither its hold nor the wait for it is trouble.
     sessions = [holder for holder in row.holders if holder.lease.kind == "session"]
-    is_leased = bool(row.holders) and not sessions
-    if row.kind in LOCK_KINDS and not is_leased:
-        # The hold alone counts, because waiters with a timeout come and go, and try-locks never join the queue.
-        if any(view.hold_seconds(holder) >= slow for holder in sessions):
-            waiting = f", {count(len(row.waiters))} waiting" if row.waiters else ""
-            yield Trouble.LONG_HOLD, f"long hold{waiting}"
-        elif row.waiters and (waited := view.age(row.waiters[0])) >= slow:
-            yield Trouble.LONG_WAIT, f"{count(len(row.waiters))} waiting for {_format_roughly(waited)}"
+    has_lease = len(sessions) < len(row.holders)
 
-    if row.kind is RecipeKind.QUEUE:
-        if row.summary.dead_letters:
-            yield Trouble.DEAD_LETTERS, f"{count(row.summary.dead_letters)} dead"
-        if (held := view.longest_hold(row)) >= slow:
-            yield Trouble.OLD_JOB, f"job held {_format_roughly(held)}"
-        if row.summary.oldest_due_age >= slow:
-            yield Trouble.LONG_WAIT, f"job waits {_format_roughly(row.summary.oldest_due_age)}"
+    # The hold alone counts, because waiters with a timeout come and go, and try-locks never join the queue.
+    if stuck := [holder for holder in sessions if view.hold_seconds(holder) >= slow]:
+        oldest = max(stuck, key=view.hold_seconds)
+        waiting = f", {count(len(row.waiters))} waiting" if row.waiters else ""
+        yield Trouble.LONG_HOLD, f"held for {_format_roughly(view.hold_seconds(oldest))} by {oldest.name}{waiting}"
+    elif row.waiters and not has_lease and (waited := view.age(row.waiters[0])) >= slow:
+        yield Trouble.LONG_WAIT, f"{count(len(row.waiters))} waiting for {_format_roughly(waited)}"
 
 
 def _format_roughly(seconds: float) -> str:

@@ -77,7 +77,10 @@ class Topic(StrEnum):
     """An event that a member has reported, such as an election."""
 
     HAND_OVER = "hand-over"
-    """A holder has acquired or released something."""
+    """A holder has acquired or released something, or its fixed-time lease has expired."""
+
+    LEADER = "leader"
+    """A client has become the leader of an election."""
 
     LOSS = "loss"
     """A holder has lost something instead of releasing it."""
@@ -280,6 +283,9 @@ class ClusterView:
 
     timeouts_per_minute: float | None = None
     """Rate of lock timeouts during the last minute. They are too rare for a rate between two samples."""
+
+    refusals_per_minute: float | None = None
+    """Rate of refused try-locks during the last minute."""
 
     requests: Series = ()
     """Requests per second of all members together."""

@@ -1,6 +1,7 @@
-"""The pages of `coord top`. Each module has a function that turns the view and the state into a rich renderable.
+"""The pages of `coord top`. Each module turns the view and the state into a rich renderable.
 
-holders       the list of locks and other recipes, above the newest events
+holders       the problems, the holders and the newest events
+jobs          the queues, partitions and periodic jobs
 details       one lock or other recipe, with its waiters and its past holders
 events        all events
 tree          the children of a znode, above the value of the selected child

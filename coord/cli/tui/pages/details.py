@@ -15,7 +15,7 @@ from coord.cli.common.znode_documents import to_epoch_ms
 from coord.cli.tui.data.rows import Owner, Row
 from coord.cli.tui.data.trouble import is_running_low
 from coord.cli.tui.data.view import HIDDEN, ClusterView, identify_tenure
-from coord.cli.tui.listing import find_opened_row, find_selected_id
+from coord.cli.tui.listing import find_opened_row, find_position, find_selected_id
 from coord.cli.tui.state import UiState
 from coord.cli.tui.widgets.docked import Docked
 from coord.cli.tui.widgets.styles import FAILURE_MARK, LABEL, TITLE, TROUBLE, TROUBLE_MARK, URGENT
@@ -68,11 +68,6 @@ def render_details(view: ClusterView, state: UiState) -> RenderableType:
     return layout
 
 
-def _find_position(row_ids: Sequence[str], selected_id: str | None) -> int | None:
-    """Return the position of the selection in one of the page's tables; None if it is in another table."""
-    return row_ids.index(selected_id) if selected_id in row_ids else None
-
-
 # The holders and waiters.
 
 
@@ -83,7 +78,7 @@ def _render_present(view: ClusterView, row: Row, selected_id: str | None) -> Ren
     if not contenders:
         return title
 
-    selected = _find_position([contender.owner.znode for contender in contenders], selected_id)
+    selected = find_position([contender.owner.znode for contender in contenders], selected_id)
     table = ScrollingTable(
         _make_contender_columns(view, row),
         contenders,
@@ -194,7 +189,7 @@ def _render_items(queue: QueueListing, selected_id: str | None) -> RenderableTyp
         Column("error", cell("error"), min_screen_width=NARROW),
         Column("data", cell("data"), width=9, min_screen_width=USUAL),
     ]
-    selected = _find_position([item.info.name for item in queue.items], selected_id)
+    selected = find_position([item.info.name for item in queue.items], selected_id)
     table = ScrollingTable(
         columns, queue.items, selected, row_style=lambda item: TROUBLE if item.state == "dead" else ""
     )
@@ -233,6 +228,6 @@ def _render_history(view: ClusterView, state: UiState, selected_id: str | None) 
 
     body: RenderableType = make_line("   no holders to list", style=LABEL)
     if tenures:
-        selected = _find_position([identify_tenure(tenure) for tenure in tenures], selected_id)
+        selected = find_position([identify_tenure(tenure) for tenure in tenures], selected_id)
         body = TenureTimeline(tenures, selected, timeline.gap, view.wall_ms, state.zone)
     return Docked(body, top=title, bottom=Group(*(make_line(f"   {note}", style=TROUBLE) for note in notes)))

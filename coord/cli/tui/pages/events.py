@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from rich.cells import cell_len
-from rich.console import Console, ConsoleOptions, Group, RenderableType, RenderResult
+from rich.console import Console, ConsoleOptions, RenderableType, RenderResult
 
 from coord.cli.common.shortening import truncate
 from coord.cli.tui.data.view import ClusterEvent, ClusterView, Topic
@@ -15,11 +15,11 @@ from coord.cli.tui.widgets.docked import Docked
 from coord.cli.tui.widgets.names import NameCell
 from coord.cli.tui.widgets.styles import LABEL, TROUBLE
 from coord.cli.tui.widgets.table import Column, ScrollingTable
-from coord.cli.tui.widgets.text import choose_title_style, render_list_title, render_title
+from coord.cli.tui.widgets.text import FRAME_HEIGHT, choose_title_style, render_list_title, render_panel
 from coord.cli.tui.widgets.times import format_clock
 from coord_protocol.printable import printable
 
-RECENT_MS: Final = 300_000  # below the list of holders, an older loss has no colour
+RECENT_MS: Final = 300_000  # below the list of holders, an older event has neither a colour nor precedence
 EVENTS_WITHOUT_HEIGHT: Final = 10
 MIN_WORD_WIDTH: Final = 16  # cells; enough for the beginning and the end of a pod's name
 
@@ -48,41 +48,44 @@ def render_events(view: ClusterView, state: UiState) -> RenderableType:
     return Docked(table, top=title)
 
 
-def render_newest_events(view: ClusterView, state: UiState) -> RenderableType:
-    """Return the events below the list of holders."""
-    if not view.events and not view.why_events_missing:
-        return Group()
+def render_newest_events(view: ClusterView, state: UiState, height: int | None) -> RenderableType:
+    """Return the panel below the list of holders."""
+    max_events = EVENTS_WITHOUT_HEIGHT if height is None else height - FRAME_HEIGHT
+    table = ScrollingTable(
+        _make_columns(view, state),
+        _choose_newest(view, state.page.filter_text, max_events),
+        row_style=lambda event: TROUBLE if _needs_attention(view, event) else "",
+        has_headings=False,
+    )
     problem = f"incomplete: {view.why_events_missing}" if view.why_events_missing else ""
-    title = render_title("EVENTS", problem, style=choose_title_style(view.why_events_missing))
-    return Docked(NewestEvents(view, state), top=title)
+    return render_panel(table, "Events", problem, height=height, style=choose_title_style(view.why_events_missing))
 
 
-@dataclass(frozen=True, slots=True)
-class NewestEvents:
-    """As many events as fit. Hand-overs are frequent, so they get only the lines that the other events leave."""
+def _choose_newest(view: ClusterView, filter_text: str, max_events: int) -> list[ClusterEvent]:
+    """Return the newest events. A busy lock must not hide a recent new leader, loss or event about a member."""
+    newest_first = view.events[::-1]
+    gaps = [event for event in newest_first if event.topic is Topic.GAP]
+    events = [event for event in newest_first if event.topic is not Topic.GAP]
+    events = [event for event in events if event.topic is Topic.MEMBER or filter_text in event.text]
+    recent = [event for event in events if event.topic is not Topic.HAND_OVER and _is_recent(view, event)]
+    leaders = [event for event in recent if event.topic is Topic.LEADER]
+    losses = [event for event in recent if event.topic is Topic.LOSS]
+    latest = sorted([*events[:max_events], *gaps[:1]], reverse=True)
 
-    view: ClusterView
-    state: UiState
+    # The newest event of each sort comes first, so that no sort can fill the panel.
+    by_precedence = dict.fromkeys([*leaders[:1], *losses[:1], *recent[:1], *events[:1], *recent, *latest])
+    return sorted(list(by_precedence)[:max_events], reverse=True)
 
-    def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
-        filter_text = self.state.page.filter_text
-        newest_first = self.view.events[::-1]
-        matching = [event for event in newest_first if event.topic is Topic.MEMBER or filter_text in event.text]
-        important = [event for event in matching if event.topic in (Topic.MEMBER, Topic.LOSS)]
-        gaps = [event for event in newest_first if event.topic is Topic.GAP]
-        routine = [event for event in matching if event.topic is Topic.HAND_OVER]
 
-        events = [*important, *gaps[:1], *routine][: options.height or EVENTS_WITHOUT_HEIGHT]
-        columns = _make_columns(self.view, self.state)
-        yield ScrollingTable(columns, sorted(events, reverse=True), row_style=self._choose_style, has_headings=False)
+def _is_recent(view: ClusterView, event: ClusterEvent) -> bool:
+    return event.at_ms >= view.wall_ms - RECENT_MS
 
-    def _choose_style(self, event: ClusterEvent) -> str:
-        """Highlight a recent loss, and the failure of a member while the cluster still needs a repair."""
-        if event.topic is Topic.MEMBER:
-            is_trouble = event.is_trouble and self.view.diagnosis is not None
-        else:
-            is_trouble = event.topic is Topic.LOSS and event.at_ms >= self.view.wall_ms - RECENT_MS
-        return TROUBLE if is_trouble else LABEL
+
+def _needs_attention(view: ClusterView, event: ClusterEvent) -> bool:
+    """Return True for a recent loss, and for the failure of a member while the cluster still needs a repair."""
+    if event.topic is Topic.MEMBER:
+        return event.is_trouble and view.diagnosis is not None
+    return event.topic is Topic.LOSS and _is_recent(view, event)
 
 
 def _make_columns(view: ClusterView, state: UiState) -> Sequence[Column[ClusterEvent]]:

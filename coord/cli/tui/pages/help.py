@@ -12,8 +12,8 @@ from coord.cli.tui.widgets.styles import LABEL, TITLE
 from coord.cli.tui.widgets.text import make_line, make_paragraph
 
 KEYS: Final = {
-    "1 2 3 4": "choose a page",
-    "↑↓ j k": "move; also the page keys",
+    "1 to 5": "choose a page",
+    "↑↓ j k tab": "move; go to the next group",
     "enter esc": "open the row; go back",
     "/ s a": "filter; sort; list all",
     "x": "revoke (operators only)",
@@ -23,12 +23,13 @@ KEYS: Final = {
 """These lines fit a screen of 40 × 10 cells."""
 
 TERMS: Final = {
-    "!": "trouble: little time left, a full quota, dead letters, or a hold, wait or job that is longer than --slow",
+    "!": "a problem; --slow sets the limit for holds, waits and jobs",
     "lock": "also an election of kazoo or Curator, unless --election names it",
     "+2": "two more holders; the details list them",
     "held": "time since the client became the holder; ≤ means at most",
-    "left": "time until the first holder expires if it stays silent",
-    "timeouts": "failed try-locks, and waiters that have left without the lock",
+    "left": "time until the holder expires unless it renews",
+    "timeouts": "waiters that have left without the lock",
+    "refusals": "try-locks that have found the lock busy, which is normal",
     "GAP ?": "the earlier past is unknown, or left out",
     "lag": "entries that are committed, but not yet applied by the member",
     "rtt": "round-trip time between the leader and the member",

@@ -24,7 +24,7 @@ def render_members_page(view: ClusterView, _: UiState) -> RenderableType:
         *former,
         render_diagnosis(view),
         make_line(),
-        make_line(f"   {totals}", style=LABEL),
+        make_line(f"   cluster: {totals}", style=LABEL),
         make_line(),
         render_subtrees(*list_subtrees(view.statuses, view.chroot)),
     )

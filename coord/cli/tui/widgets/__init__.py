@@ -12,5 +12,7 @@ rich does not pass the height on to a renderable that this method yields, so wid
     header    the two lines about the cluster
     footer    the tabs and the key hints
     cluster   the members, the subtrees with a policy, and the diagnosis of an outage
+    holders   the panel of the holders, which `coord demo` shows too
+    preview   the side panel for the selected row
     timeline  the past holders of a lock
 """

@@ -6,31 +6,23 @@ from typing import Final
 from rich.console import Group, RenderableType
 from rich.padding import Padding
 
-from coord.cli.common.diagnosis import MAX_LAG
 from coord.cli.common.formatting import duration, milliseconds, quantity, rate
 from coord.cli.common.subtree_rows import SubtreeRow
+from coord.cli.tui.data.problems import describe_member_trouble
 from coord.cli.tui.data.view import ClusterView, MemberView
 from coord.cli.tui.widgets.styles import FAILURE_MARK, LABEL, LEADER_MARK, TROUBLE, TROUBLE_MARK
 from coord.cli.tui.widgets.table import MEDIUM, NARROW, USUAL, WIDE, Column, ScrollingTable
 from coord.cli.tui.widgets.text import format_sparkline, make_line, make_paragraph
-from coord.core.status import Role, ServerStatus
+from coord.core.status import ServerStatus
 
 SPARK_WIDTH: Final = 20  # cells
-
-
-def is_in_trouble(member: MemberView) -> bool:
-    """Return whether a member does not answer, does not follow a leader, is far behind, or cannot use its disk."""
-    status = member.status
-    if status is None or status.is_disk_full or status.hung_disk_s:
-        return True
-    return status.role not in (Role.LEADER, Role.FOLLOWER, Role.LEARNER) or member.lag > MAX_LAG
 
 
 def render_members(view: ClusterView) -> RenderableType:
     """Return a table with a row for each member."""
 
     def mark(member: MemberView) -> str:
-        if is_in_trouble(member):
+        if describe_member_trouble(member):
             return FAILURE_MARK
         return LEADER_MARK if member.number == view.leader else ""
 
@@ -55,7 +47,10 @@ def render_members(view: ClusterView) -> RenderableType:
         Column("", lambda member: ""),  # takes the spare width, which would move a right-justified column away
     ]
     return ScrollingTable(
-        columns, view.members, row_style=lambda member: TROUBLE if is_in_trouble(member) else "", row_mark=mark
+        columns,
+        view.members,
+        row_style=lambda member: TROUBLE if describe_member_trouble(member) else "",
+        row_mark=mark,
     )
 
 

@@ -7,7 +7,6 @@ from rich.console import Console, ConsoleOptions, RenderResult
 from rich.table import Table
 from rich.text import Text
 
-from coord.admin.recognition import LOCK_KINDS
 from coord.cli.common.formatting import count, duration, milliseconds, rate
 from coord.cli.tui.data.view import ClusterView
 from coord.cli.tui.state import UiState
@@ -69,11 +68,12 @@ class Header:
 
     def _render_activity(self, width: int) -> Text:
         view = self.view
-        waiters = sum(len(row.waiters) for row in view.rows if row.kind in LOCK_KINDS)
         # Values that change each second have a minimum width, so that the following labels stay in place.
-        figures = {"locks/s": f"{rate(view.locks_per_second):4}", "waiters": f"{count(waiters):3}"}
+        figures = {"locks/s": f"{rate(view.locks_per_second):4}"}
         if width >= NARROW:
             figures["timeouts/min"] = f"{rate(view.timeouts_per_minute):4}"
+        if width >= MEDIUM:
+            figures["refusals/min"] = f"{rate(view.refusals_per_minute):4}"
         if width >= USUAL:
             latencies = [latency for latency in view.latency_ms if latency is not None]
             figures["requests/s"] = f"{rate(view.requests[-1] if view.requests else None):5}"
@@ -83,12 +83,10 @@ class Header:
             figures["write"] += " " + format_sparkline(view.latency_ms, SPARK_WIDTH)
         if width >= MEDIUM:
             figures["sessions"] = count(view.sessions)
-            figures["znodes"] = count(view.znodes)
         if width >= WIDE:
-            figures["leases"] = count(view.leases)
-            figures["watches"] = count(view.watches)
+            figures["znodes"] = count(view.znodes)
 
-        line = make_line()
+        line = make_line((" cluster:", LABEL))
         for label, value in figures.items():
             line.append(f" {label} ", LABEL)
             line.append(f"{value} ")

@@ -10,6 +10,8 @@ LABEL: Final = "dim"
 HEADING: Final = "dim underline"
 SELECTED: Final = "reverse"
 LEADER: Final = "cyan"
+LEASE: Final = "magenta"
+LOCK: Final = "green"
 TROUBLE: Final = "yellow"
 URGENT: Final = "bold red"
 

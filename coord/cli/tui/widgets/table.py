@@ -23,6 +23,8 @@ USUAL: Final = 80
 MEDIUM: Final = 110
 WIDE: Final = 160
 
+MARKS_WIDTH: Final = 2  # cells for the selection mark and the row's mark
+
 
 @dataclass(frozen=True, slots=True)
 class Column(Generic[T]):
@@ -71,25 +73,19 @@ class ScrollingTable(Generic[T]):
         if height is None:
             return range(len(self.rows))
         row_lines = height - 1 if self.has_headings else height
-        visible_count = min(max(row_lines, 0), len(self.rows))
-
-        # Centre the selection, but do not scroll past either end.
-        first = (self.selected or 0) - visible_count // 2
-        first = min(max(first, 0), len(self.rows) - visible_count)
-        return range(first, first + visible_count)
+        return find_window(len(self.rows), row_lines, self.selected)
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
         columns = [column for column in self.columns if options.max_width >= column.min_screen_width]
-        gap = 2 if options.max_width > USUAL else 1
         table = Table(
             box=None,
             expand=True,
-            padding=(0, gap, 0, 0),
+            padding=(0, _choose_gap(options.max_width), 0, 0),
             pad_edge=False,
             show_header=self.has_headings,
             header_style=HEADING,
         )
-        table.add_column(width=2)  # for the selection mark and the row's mark
+        table.add_column(width=MARKS_WIDTH)
         for column in columns:
             ratio = 1 if column is columns[-1] else None
             table.add_column(make_line(column.heading), width=column.width, justify=column.justify, ratio=ratio)
@@ -110,6 +106,28 @@ class ScrollingTable(Generic[T]):
             ]
             table.add_row(make_line(marks), *cells, style=style)
         yield table
+
+
+def find_window(row_count: int, height: int, selected: int | None) -> range:
+    """Return the positions of at most `height` rows. The selection is centred, except near either end.
+
+    >>> find_window(100, 3, 50), find_window(100, 3, 99), find_window(2, 3, None)
+    (range(49, 52), range(97, 100), range(0, 2))
+    """
+    visible_count = min(max(height, 0), row_count)
+    first = (selected or 0) - visible_count // 2
+    first = min(max(first, 0), row_count - visible_count)
+    return range(first, first + visible_count)
+
+
+def measure_spare_width(columns: Sequence[Column[T]], width: int) -> int:
+    """Return the cells that a table of this width has for its columns without a fixed width."""
+    widths = [column.width or 0 for column in columns if width >= column.min_screen_width]
+    return width - MARKS_WIDTH - sum(widths) - _choose_gap(width) * len(widths)
+
+
+def _choose_gap(width: int) -> int:
+    return 2 if width > USUAL else 1
 
 
 def _render_cell(column: Column[T], column_contents: Sequence[RenderableType], line: int, style: str) -> RenderableType:

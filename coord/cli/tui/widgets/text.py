@@ -7,7 +7,8 @@ control characters would reach the terminal, so all texts of the screen are made
 from collections.abc import Sequence
 from typing import Final
 
-from rich.console import RenderableType
+from rich.console import Group, RenderableType
+from rich.panel import Panel
 from rich.rule import Rule
 from rich.text import Text
 
@@ -17,6 +18,9 @@ from coord.cli.tui.widgets.styles import LABEL, TITLE, TROUBLE
 from coord_protocol.printable import printable
 
 SPARK_BARS: Final = "▁▂▃▄▅▆▇█"
+
+FRAME_HEIGHT: Final = 2  # lines that a panel needs for itself
+FRAME_WIDTH: Final = 3  # cells, with the padding on the right
 
 
 def make_line(*parts: str | tuple[str, str], style: str = "") -> Text:
@@ -39,6 +43,19 @@ def render_title(title: str, *facts: str, style: str = TITLE) -> RenderableType:
     """Return a rule that begins with a title and some facts. Empty facts are left out."""
     text = make_line((title, style), *(f" · {fact}" for fact in facts if fact))
     return Rule(text, align="left", style=LABEL)
+
+
+def render_panel(
+    body: RenderableType, title: str, *facts: str, height: int | None, width: int | None = None, style: str = TITLE
+) -> RenderableType:
+    """Return `body` in a frame. Without a height, as for `--once`, a rule replaces the frame, to suit `grep`."""
+    if height is None:
+        return Group(render_title(title.upper(), *facts, style=style), body)
+    text = make_line((title, f"not dim {style}"), *(f" · {fact}" for fact in facts if fact))
+    border = LABEL if style == TITLE else f"{style} not bold"
+    return Panel(
+        body, title=text, title_align="left", border_style=border, width=width, height=height, padding=(0, 1, 0, 0)
+    )
 
 
 def render_list_title(

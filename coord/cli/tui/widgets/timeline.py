@@ -27,7 +27,7 @@ from coord.cli.tui.widgets.table import MEDIUM, NARROW, USUAL, Column, Scrolling
 from coord.cli.tui.widgets.text import make_line
 from coord.cli.tui.widgets.times import format_clock
 
-HELD: Final = "▆"
+HELD: Final = "━"
 FREE: Final = "·"
 UNKNOWN: Final = "?"
 MARK_STYLES: Final = {HELD: LEADER, FREE: LABEL, UNKNOWN: TROUBLE, FAILURE_MARK: TROUBLE}
@@ -104,7 +104,7 @@ class TenureTimeline:
         chart_height = lanes + 1  # with the axis
         visible = [self.tenures[position] for position in table.find_visible(height - chart_height)]
         layout = Layout()
-        layout.split_column(Layout(self._render_chart(visible, lanes), size=chart_height), Layout(table))
+        layout.split_column(Layout(self.render_chart(visible, lanes), size=chart_height), Layout(table))
         yield from console.render(layout, options)
 
     def _make_columns(self) -> list[Column[Tenure]]:
@@ -138,7 +138,8 @@ class TenureTimeline:
             first_ms -= max((last_ms - first_ms) // 10, 1000)
         return Period(first_ms, last_ms)
 
-    def _render_chart(self, tenures: Sequence[Tenure], max_lanes: int) -> RenderableType:
+    def render_chart(self, tenures: Sequence[Tenure], max_lanes: int) -> RenderableType:
+        """Return only the chart for these tenures, with an axis below its lanes."""
         period = self._find_period(tenures)
         lanes = _assign_lanes(tenures, max_lanes)
         chart = Table.grid(padding=(0, 1), expand=True)

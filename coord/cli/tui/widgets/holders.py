@@ -1,0 +1,220 @@
+"""The panel of the holders: leaders, leases, locks and ephemeral keys, each with its remaining time.
+
+The groups share the panel's height, and each group scrolls by itself, so a large group hides no other group.
+"""
+
+import math
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from itertools import groupby
+from typing import Final, NamedTuple
+
+from rich.cells import cell_len
+from rich.console import Console, ConsoleOptions, RenderableType, RenderResult
+from rich.progress_bar import ProgressBar
+from rich.segment import Segment
+
+from coord.cli.common.formatting import count, duration
+from coord.cli.tui.data.rows import Owner, Trouble
+from coord.cli.tui.data.trouble import is_running_low
+from coord.cli.tui.data.view import ClusterView
+from coord.cli.tui.listing import HolderGroup, Holding, list_holdings
+from coord.cli.tui.state import Sort, UiState
+from coord.cli.tui.widgets.styles import LABEL, LEADER, LEASE, LOCK, TITLE, TROUBLE, TROUBLE_MARK, URGENT
+from coord.cli.tui.widgets.table import MEDIUM, NARROW, Column, ScrollingTable, find_window, measure_spare_width
+from coord.cli.tui.widgets.text import FRAME_HEIGHT, FRAME_WIDTH, choose_title_style, make_line, render_panel
+from coord.cli.tui.widgets.times import format_hold
+from coord_protocol.printable import printable
+
+BAR_STYLES: Final = {HolderGroup.LEADERS: LEADER, HolderGroup.LEASES: LEASE, HolderGroup.LOCKS: LOCK}
+MIN_HEIGHT_FOR_HEADINGS: Final = 6  # lines, with the frame
+SHORT_BAR: Final = 8  # cells
+LONG_BAR: Final = 20  # cells
+
+
+class Heading(NamedTuple):
+    """The line above the rows of a group."""
+
+    group: HolderGroup
+    total: int
+    visible: range
+
+
+Line = Heading | Holding
+
+
+@dataclass(frozen=True, slots=True)
+class TimeBar:
+    """The share of a holder's TTL that is left."""
+
+    holder: Owner
+    style: str
+    track_style: str
+
+    def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
+        lease = self.holder.lease
+        share = min(lease.remaining_ms / max(lease.ttl_ms, 1), 1)
+        half_cells = math.ceil(2 * share * options.max_width)
+        cells = math.ceil(half_cells / 2)
+        if cells:
+            yield ProgressBar(2 * cells, half_cells, cells, complete_style=self.style, finished_style=self.style)
+
+        # rich's own track differs from the bar only in colour, and looks like the full part on a light background.
+        track = "." if options.ascii_only else "·"
+        yield Segment(track * (options.max_width - cells), console.get_style(self.track_style))
+
+
+def render_holders(
+    view: ClusterView, *, width: int, height: int | None, state: UiState | None = None, selected_id: str | None = None
+) -> RenderableType:
+    """Return the panel of this size. Without a height, it has all rows, and neither a frame nor bars."""
+    state = state or UiState()
+    holdings = list_holdings(view, state)
+    if holdings:
+        body = _render_table(view, holdings, selected_id, width - FRAME_WIDTH, height)
+    else:
+        body = make_line(f"   {_explain_empty_list(view, state)}", style=LABEL)
+
+    facts = []
+    if view.are_rows_old:
+        facts.append("last known")
+    if state.page.filter_text:
+        facts.append(f'filter "{state.page.filter_text}"')
+    if state.sort is not Sort.PATH:
+        facts.append(f"by {state.sort}")
+    if view.why_incomplete:
+        facts.append(f"incomplete: {view.why_incomplete}")
+    style = choose_title_style(view.why_incomplete)
+    return render_panel(body, "Holders", *facts, width=width, height=height, style=style)
+
+
+def _explain_empty_list(view: ClusterView, state: UiState) -> str:
+    if state.page.filter_text:
+        return "nothing matches the filter"
+    if view.are_rows_old or not view.members:
+        return "the present holders are unknown"
+    return "no leaders, leases, locks or ephemeral keys"
+
+
+def _render_table(
+    view: ClusterView, holdings: Sequence[Holding], selected_id: str | None, width: int, height: int | None
+) -> RenderableType:
+    has_headings = height is None or height >= MIN_HEIGHT_FOR_HEADINGS
+    max_lines = math.inf if height is None else height - FRAME_HEIGHT
+    if has_headings:
+        max_lines -= 1
+    lines = _choose_lines(holdings, selected_id, max_lines)
+
+    columns = _make_columns(view, selected_id, width, has_bars=height is not None)
+    if height is not None:
+        columns = _fit_names(columns, lines, width)
+    return ScrollingTable(
+        columns,
+        lines,
+        _find_position(lines, selected_id),
+        row_style=_choose_style,
+        row_mark=lambda line: TROUBLE_MARK if _choose_style(line) else "",
+        has_headings=has_headings,
+    )
+
+
+def _choose_lines(holdings: Sequence[Holding], selected_id: str | None, max_lines: float) -> list[Line]:
+    """Return the heading and the visible rows of each group."""
+    groups = {group: list(members) for group, members in groupby(holdings, lambda holding: holding.group)}
+    heights = _share_lines(groups, max_lines - len(groups))
+    lines: list[Line] = []
+    for group, members in groups.items():
+        visible = find_window(len(members), heights[group], _find_position(members, selected_id))
+        lines.append(Heading(group, len(members), visible))
+        lines += members[visible.start : visible.stop]
+    return lines
+
+
+def _share_lines(groups: Mapping[HolderGroup, Sequence[Holding]], max_lines: float) -> dict[HolderGroup, int]:
+    """Give each group one line, and each further line to the shortest group that still has hidden rows."""
+    heights = dict.fromkeys(groups, 1)
+    while sum(heights.values()) < max_lines:
+        incomplete = [group for group in groups if heights[group] < len(groups[group])]
+        if not incomplete:
+            break
+        heights[min(incomplete, key=lambda group: heights[group])] += 1
+    return heights
+
+
+def _find_position(lines: Sequence[Line], selected_id: str | None) -> int | None:
+    for position, line in enumerate(lines):
+        if isinstance(line, Holding) and line.id == selected_id:
+            return position
+    return None
+
+
+def _make_columns(view: ClusterView, selected_id: str | None, width: int, *, has_bars: bool) -> list[Column[Line]]:
+    def for_holder(cell: Callable[[Owner], str]) -> Callable[[Line], str]:
+        return lambda line: cell(line.holder) if isinstance(line, Holding) and line.holder else ""
+
+    columns: list[Column[Line]] = [
+        Column("path", _render_path, is_name=True),
+        Column("holder", _render_name, is_name=True),
+        Column("held", for_holder(partial(format_hold, view)), width=7, min_screen_width=NARROW, justify="right"),
+    ]
+    if has_bars:
+        bar_width = LONG_BAR if width >= MEDIUM else SHORT_BAR
+        columns.append(Column("lease", partial(_render_bar, view, selected_id), bar_width, NARROW - FRAME_WIDTH))
+    return [
+        *columns,
+        Column("left", for_holder(lambda holder: duration(holder.lease.remaining_ms / 1000)), width=6, justify="right"),
+        Column("waiting", _format_waiters, width=7, min_screen_width=NARROW),
+    ]
+
+
+def _fit_names(columns: Sequence[Column[Line]], lines: Sequence[Line], width: int) -> list[Column[Line]]:
+    """Divide the spare width between the paths and the names, so that the bars stay in place while rows change."""
+    path, name, *others = columns
+    longest_path = max(cell_len(printable(str(path.cell(line)))) for line in lines)
+    longest_name = max(cell_len(printable(str(name.cell(line)))) for line in lines)
+    spare = max(measure_spare_width(columns, width), 2)
+
+    # Each column gets one half, and borrows what it lacks if the other column has room.
+    path_width = spare // 2
+    if longest_path > path_width:
+        path_width = max(path_width, min(longest_path, spare - longest_name - 1))
+    else:
+        path_width = min(path_width, max(longest_path, spare - longest_name))
+    return [replace(path, width=path_width), replace(name, width=spare - path_width), *others]
+
+
+def _render_path(line: Line) -> RenderableType:
+    if isinstance(line, Holding):
+        return line.row.subject
+    return make_line((line.group, TITLE), (f" {count(line.total)}", LABEL))
+
+
+def _render_name(line: Line) -> RenderableType:
+    if isinstance(line, Holding):
+        return "" if line.holder is None else line.holder.name
+    hidden = {"above": line.visible.start, "below": line.total - line.visible.stop}
+    return make_line(", ".join(f"{count(rows)} {where}" for where, rows in hidden.items() if rows), style=LABEL)
+
+
+def _render_bar(view: ClusterView, selected_id: str | None, line: Line) -> RenderableType:
+    if isinstance(line, Heading) or line.holder is None:
+        return ""
+    if line.id == selected_id:  # in a reversed row, a colour would become the background
+        return TimeBar(line.holder, "none", "none")
+    if view.are_rows_old:
+        return TimeBar(line.holder, LABEL, LABEL)
+    return TimeBar(line.holder, _choose_style(line) or BAR_STYLES.get(line.group, "none"), LABEL)
+
+
+def _format_waiters(line: Line) -> str:
+    return f"{count(len(line.row.waiters)):>7}" if isinstance(line, Holding) and line.row.waiters else ""
+
+
+def _choose_style(line: Line) -> str:
+    """Return the style of a holder in trouble. A missed renewal does not concern the lock's other holders."""
+    if isinstance(line, Heading) or line.group is HolderGroup.LEASES:
+        return ""
+    if Trouble.EXPIRING in line.row.trouble and line.holder is not None and is_running_low(line.holder):
+        return URGENT
+    return TROUBLE if line.row.trouble.keys() - {Trouble.EXPIRING} else ""

@@ -1,0 +1,302 @@
+"""The first page answers two questions in each scene: who holds what, and what is wrong."""
+
+import io
+import re
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from typing import Any
+
+import pytest
+from rich.console import Console
+
+from coord.admin import Actor, DeletionReason, RecipeKind
+from coord.cli.common.survey import NO_ANSWER, NOT_COORD
+from coord.cli.tui.data.events import make_tenure_events
+from coord.cli.tui.data.rows import Row, Summary, ZnodeInfo
+from coord.cli.tui.data.samples import Samples
+from coord.cli.tui.data.trouble import TroubleRules, flag_trouble
+from coord.cli.tui.data.view import ClusterEvent, ClusterView, Sample, ServerAnswer, Topic
+from coord.cli.tui.listing import follow_selection, list_holdings, list_problems
+from coord.cli.tui.state import PageKind, PageState, UiState
+from coord.cli.tui.widgets.holders import render_holders
+from coord.core.state.znodes.quotas import Quota, QuotaUse
+from coord.core.state.znodes.sizes import Size
+from coord.core.status import OverloadedLock
+from coord_protocol.extensions import LeaseInfo
+from tests.cli.tui.rendering import AT_ELECTION, MODEL, after, render, render_segments
+from tests.cli.tui.scene import ADDRESSES, NOON_MS, PERMIT, candidate, kazoo, lease_info, status, tenure
+
+USUAL = (80, 24)
+POOL = [
+    lease_info(number, name, candidate("/pool/leader", number), f"/pool/workers/{name}")
+    for number, name in enumerate(["ann", "bob", "eve"])
+]
+HOT = OverloadedLock(path="/shop/hot", timeouts=310, acquisitions=113)
+
+
+def observe(
+    *,
+    old: Sequence[LeaseInfo] = (),
+    new: Sequence[LeaseInfo] = (),
+    rows: Sequence[Row] = (),
+    overloaded: tuple[OverloadedLock, ...] = (),
+    chroot: str = "",
+    has_quorum: bool = True,
+) -> ClusterView:
+    """Return the worker pool with further holders: the `old` ones for five minutes, and the `new` ones for a second."""
+    infos: dict[str, ZnodeInfo] = {}
+    for leases, age_ms in ([*POOL, *old], 300_000), (new, 1000):
+        infos |= {znode: ZnodeInfo(1, NOON_MS - age_ms, b"", 0) for lease in leases for znode in lease.znodes}
+    answers = [
+        ServerAnswer(ADDRESSES[member], replace(status(member), overloaded_locks=overloaded)) for member in ADDRESSES
+    ]
+    samples = Samples()
+    view = samples.observe(Sample(0.0, answers, [*POOL, *old, *new], infos, chroot=chroot))
+
+    if not has_quorum:
+        survivor = ServerAnswer(ADDRESSES[1], status(1, 600, leader=None))
+        silent = [replace(answer, why_silent=NO_ANSWER) for answer in answers[1:]]
+        view = samples.observe(Sample(600.0, [survivor, *silent], None))
+    return flag_trouble(replace(view, rows=[*view.rows, *rows]), TroubleRules())
+
+
+def make_locks(total: int) -> list[LeaseInfo]:
+    return [lease_info(10, "web", *(kazoo(f"/accounts/{number:04}", 0) for number in range(total)))]
+
+
+def make_reservations(total: int) -> list[LeaseInfo]:
+    """Return leases that have nearly run out, and a client that waits for each of them."""
+    paths = [f"/gpus/{number:03}" for number in range(total)]
+    leases = [
+        lease_info(100 + number, "user", kazoo(path, 0), ttl=306, kind="lease") for number, path in enumerate(paths)
+    ]
+    return [*leases, lease_info(11, "next", *(kazoo(path, 1) for path in paths))]
+
+
+def make_queues(total: int) -> list[Row]:
+    return [Row(f"/jobs/{number}", RecipeKind.QUEUE, summary=Summary("empty")) for number in range(total)]
+
+
+STUCK = [lease_info(12, "hung", kazoo("/stuck", 0)), lease_info(13, "web", kazoo("/stuck", 1))]
+DEAD = Row("/mail", RecipeKind.QUEUE, summary=Summary("74 dead", dead_letters=74))
+FULL = Row("/shop", RecipeKind.ZNODE, quota=QuotaUse("/shop", Quota(-1, -1, 100, -1), Size(95, 0, 0)))
+
+SCENES: dict[str, tuple[Callable[[], ClusterView], str | None]] = {
+    "worker pool": (
+        lambda: observe(rows=make_queues(1), new=[lease_info(9, "bob", "/jobs/items/item-100-0000000001/claim-1")]),
+        None,
+    ),
+    "stuck lock": (lambda: observe(old=STUCK, new=make_locks(2000)), "/stuck held for 5m by hung, 1 waiting"),
+    "reservations": (lambda: observe(old=make_reservations(200)), None),
+    "empty queues": (lambda: observe(rows=make_queues(25)), None),
+    "dead letters": (lambda: observe(rows=[*make_queues(25), DEAD]), "/mail 74 dead letters"),
+    "overloaded lock": (
+        lambda: observe(overloaded=(HOT,), rows=[DEAD]),
+        "/shop/hot 310 of 423 recent requests timed out",
+    ),
+    "lost quorum": (lambda: observe(old=STUCK, rows=[DEAD], has_quorum=False), "cluster quorum lost"),
+    "many problems": (lambda: observe(old=[*make_locks(500), *make_reservations(200)]), "/accounts/0000 held for 5m"),
+}
+
+
+def read_selected(view: ClusterView, state: UiState) -> str:
+    (line,) = [line for line in render(view, state, USUAL).splitlines() if "▶" in line]
+    return " ".join(line.strip("│▶! ").split())
+
+
+@pytest.mark.parametrize("scene", SCENES)
+def test_leader_and_worst_problem_are_visible(scene: str) -> None:
+    make_view, worst = SCENES[scene]
+    view = make_view()
+
+    screen = render(view, UiState(), USUAL)
+
+    assert re.search(r"/pool/leader +ann +\d+m00s ━+·+ +6.0 s +2", screen)
+    assert "/pool/workers/ann" in screen, "the last group has room too"
+    if worst is None:
+        assert "problem" not in screen
+        assert "!" not in screen
+        styles = [segment.style for line in render_segments(view, UiState(), USUAL) for segment in line]
+        assert not {style.color.name for style in styles if style and style.color} & {"red", "yellow"}
+    else:
+        assert worst in " ".join(screen.splitlines()[3].split())
+
+
+@pytest.mark.parametrize(
+    ("scene", "page", "text"),
+    [
+        ({"old": STUCK}, PageKind.DETAILS, "lock /stuck · held for 5m by hung"),
+        ({"rows": [DEAD]}, PageKind.DETAILS, "queue /mail · 74 dead letters"),
+        ({"rows": [FULL]}, PageKind.TREE, "/shop"),
+        ({"overloaded": (HOT,)}, PageKind.DETAILS, "lock /shop/hot · 310 of 423"),
+        ({"overloaded": (HOT,), "new": [lease_info(9, "busy", kazoo(HOT.path, 0))]}, PageKind.DETAILS, "holds busy"),
+        ({"has_quorum": False}, PageKind.MEMBERS, "next: start at least 1 of members 2 and 3"),
+    ],
+)
+def test_problem_leads_to_its_details(scene: dict[str, Any], page: PageKind, text: str) -> None:
+    view = observe(**scene)
+
+    state = after("enter", seen=view)
+
+    assert state.page.kind is page
+    assert text in render(view, state, USUAL)
+
+
+def test_problems_are_listed_worst_first() -> None:
+    frozen = lease_info(9, "frozen", "/a-key", candidate("/scheduler", 0), remaining=2.0)
+    idle = lease_info(8, "idle", remaining=2.0)
+    mild = replace(HOT, path="/mild", timeouts=20)
+    view = observe(old=[*STUCK, frozen, idle], rows=[DEAD, FULL], overloaded=(HOT, mild))
+
+    subjects = [problem.subject for problem in list_problems(view, UiState())]
+
+    assert subjects == ["/scheduler", "/a-key", "/stuck", "/shop/hot", "/mild", "/shop", "/mail"]
+
+
+def test_each_problem_is_reachable_while_the_worst_stays_visible() -> None:
+    view = observe(old=[*STUCK, *make_locks(6)], new=[lease_info(9, "frozen", "/key", remaining=1)])
+
+    state = after(*"j" * 7, seen=view)
+
+    assert read_selected(view, state).startswith("/stuck held for")
+    assert "frozen is not renewing" in render(view, state, USUAL)
+
+
+@pytest.mark.parametrize(("chroot", "subjects"), [("/shop", ["/hot"]), ("/bank", [])])
+def test_chroot_has_only_its_own_overloaded_locks(chroot: str, subjects: list[str]) -> None:
+    view = observe(overloaded=(HOT,), chroot=chroot)
+
+    assert [problem.subject for problem in list_problems(view, UiState())] == subjects
+
+
+def test_holders_are_not_blamed_for_a_lost_quorum() -> None:
+    view = observe(new=[lease_info(9, "web", kazoo("/short", 0), remaining=2.0)], has_quorum=False)
+
+    assert not any(problem.row for problem in list_problems(view, UiState()))
+    assert "Holders · last known" in render(view, UiState(), USUAL)
+
+
+def test_rates_are_labelled_as_those_of_the_cluster_and_count_refusals_separately() -> None:
+    assert re.search(r"cluster: locks/s 300 +timeouts/min 11 +refusals/min 120", render(MODEL, UiState(), (120, 24)))
+
+
+def test_zookeeper_server_is_explained() -> None:
+    view = Samples().observe(Sample(0.0, [ServerAnswer("zk:2181", None, NOT_COORD)], None))
+
+    assert re.search(f"zk:2181 +{NOT_COORD}", render(view, UiState(), USUAL))
+
+
+def test_each_row_of_a_large_group_is_reachable_while_the_other_groups_stay() -> None:
+    view = observe(old=make_reservations(12), new=make_locks(50))
+    state = after("tab", seen=view)
+
+    for number in range(12):
+        assert read_selected(view, state).startswith(f"/gpus/{number:03}")
+        assert {"/pool/leader", "/accounts/0000"} <= set(render(view, state, USUAL).split())
+        state = after("j", start=state, seen=view)
+
+
+def test_tab_cycles_through_the_problems_and_the_groups() -> None:
+    view = observe(old=[*STUCK, *make_reservations(9)], rows=[DEAD])
+
+    paths = [read_selected(view, after(*["tab"] * presses, seen=view)).split()[0] for presses in range(6)]
+
+    assert paths == ["/stuck", "/pool/leader", "/gpus/000", "/stuck", "/pool/workers/ann", "/stuck"]
+
+
+def test_selection_stays_on_a_holder_when_another_leaves_and_a_problem_appears() -> None:
+    loaders = [lease_info(20 + number, f"loader-{number}", kazoo("/s", number, PERMIT)) for number in range(3)]
+    state = after("j", "j", seen=observe(new=loaders))
+
+    view = observe(new=loaders[1:], rows=[DEAD, FULL])
+
+    assert read_selected(view, follow_selection(view, state)).startswith("/s loader-1")
+
+
+MIXED = [
+    lease_info(20, "db7", candidate("/primary", 0), "/address", remaining=45, ttl=60, kind="lease"),
+    lease_info(21, "host1", kazoo("/reboots", 0, PERMIT), remaining=19_800, ttl=20_000, kind="lease"),
+    lease_info(22, "host2", kazoo("/reboots", 1, PERMIT), remaining=7),
+]
+
+
+@pytest.mark.parametrize("width", [80, 83, 84, 120, 160, 200])
+def test_each_holder_is_in_its_group_with_its_own_remaining_time(width: int) -> None:
+    screen = render(observe(new=MIXED), UiState(), (width, 24))
+
+    assert re.search(
+        r"(?s)Leaders 2.*/primary +db7[^\n]*━[^\n]* 45.0 s"
+        r".*Leases 1.*/reboots +host1[^\n]*━[^\n]* 5h30m"
+        r".*Locks 1.*/reboots +host2[^\n]*━[^\n]* 7.0 s"
+        r".*Ephemeral keys 4.*/address +db7[^\n]*━[^\n]* 45.0 s",
+        screen,
+    )
+
+
+@pytest.mark.parametrize(
+    ("text", "names"),
+    [
+        ("Leaders", ["ann", "db7"]),
+        ("election", ["ann", "db7"]),
+        ("lease", ["db7", "host1", "db7"]),
+        ("semaphore", ["host1", "host2"]),
+        ("locks", ["host2"]),
+        ("keys", ["db7", "ann", "bob", "eve"]),
+    ],
+)
+def test_filter_matches_kinds(text: str, names: list[str]) -> None:
+    holdings = list_holdings(observe(new=MIXED), UiState(PageState(filter_text=text)))
+
+    assert [holder.name for holding in holdings for holder in holding.holders] == names
+
+
+@pytest.mark.parametrize("no_color", [False, True])
+@pytest.mark.parametrize(("encoding", "full", "empty"), [("utf-8", "━", "·"), ("ascii", "-", ".")])
+@pytest.mark.parametrize("cells", [0, 2, 8])
+def test_bar_is_readable_by_its_characters_alone(
+    encoding: str, full: str, empty: str, cells: int, *, no_color: bool
+) -> None:
+    view = observe(new=[lease_info(9, "cy", kazoo("/gpu", 0), remaining=cells, ttl=8, kind="lease")])
+    console = Console(file=io.TextIOWrapper(io.BytesIO(), encoding), width=80, color_system="256", no_color=no_color)
+
+    text = "".join(segment.text for segment in console.render(render_holders(view, width=80, height=12)))
+
+    assert f" {full * cells}{empty * (8 - cells)}  {cells}.0 s" in text
+
+
+def test_wide_screen_shows_the_token_the_waiters_and_the_timeline_of_the_selected_row() -> None:
+    assert re.search(r"(?s)token +48001.*waiting +w2.*w4 +·+━+✗", render(MODEL, AT_ELECTION, (160, 24)))
+    assert "✗" not in render(MODEL, after("tab", "tab", start=AT_ELECTION), (160, 24))
+
+
+def test_queues_have_a_page_of_their_own() -> None:
+    view = observe(rows=[*make_queues(25), DEAD])
+
+    assert "/jobs" not in render(view, UiState(), USUAL)
+    assert "/jobs/24" in render(view, UiState(), (80, None))
+    assert read_selected(view, after("2", "end", seen=view)) == "queue /mail 74 dead"
+    assert after("2", "end", "enter", seen=view).page == PageState(PageKind.DETAILS, "/mail", RecipeKind.QUEUE)
+
+
+@pytest.mark.parametrize(
+    ("age", "expected"),
+    [(60, ["acquired 49", "leads /pool/leader", "lost 49"]), (600, ["acquired 49", "acquired 48", "acquired 47"])],
+)
+def test_newest_events_keep_a_new_leader_and_a_loss_only_while_they_are_recent(age: int, expected: list[str]) -> None:
+    losses = [
+        ClusterEvent(NOON_MS - (age + 1) * 1000, number, Topic.LOSS, f"w lost {number}", "") for number in range(50)
+    ]
+    leader = make_tenure_events([tenure("w", 1, -age, None, None)])
+    busy = [ClusterEvent(NOON_MS, number, Topic.HAND_OVER, f"w acquired {number}", "") for number in range(50)]
+
+    screen = render(replace(observe(), events=[*losses, *leader, *busy]), UiState(), USUAL)
+
+    assert re.findall(r"Z w (\S+ \S+)", screen) == expected
+
+
+def test_expiry_of_a_lease_is_a_routine_event() -> None:
+    expired = tenure("cy", 1, None, -5, DeletionReason.EXPIRED)._replace(owner=Actor(1, "lease", "cy", ""))
+
+    (event,) = make_tenure_events([expired])
+
+    assert (event.topic, event.is_trouble, event.text) == (Topic.HAND_OVER, False, "cy's lease on /pool/leader expired")
