@@ -14,6 +14,8 @@ import trio
 
 from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
 from coord.cli.common.signals import cancelled_by_signals
+from coord.cli.demo.display import open_display
+from coord.cli.demo.lease_expiry import show_lease_expiry
 from coord.cli.demo.tour import tour
 from coord.cli.demo.watchdog import STEP_TIMEOUT, require_progress
 from coord.cli.demo.worker_pool import (
@@ -45,10 +47,12 @@ def demo(context: click.Context) -> None:
     """Watch a cluster and a pool of workers survive a deployment and the failure of their leaders.
 
     Starts three servers and four workers (examples/worker_pool.py) on this machine, and restarts them one at a time.
-    Then it kills and suspends the leaders, and counts the finished jobs. The demo takes half a minute, or longer on a
-    busy machine.
+    Then it kills and suspends the leaders, lets a lease expire, and counts the finished jobs. The demo takes half a
+    minute, or longer on a busy machine.
 
-    Exits with 1 if any job was not done exactly once, or if the demo makes no progress.
+    In a terminal, the live holders panel of `coord top` appears below the steps. Piped output is plain text.
+
+    Exits with 1 if any job was not done exactly once, if another check fails, or if the demo makes no progress.
     """
     if context.invoked_subcommand is not None:
         return
@@ -64,11 +68,14 @@ async def _run(directory: Path) -> None:
         click.echo("three servers start")
         async with (
             running(directory, timeout=STEP_TIMEOUT) as cluster,
+            # From here on, a signal must not cancel the network between the servers: closing a session needs a quorum.
+            cancelled_by_signals(),
             connect(cluster.servers, name="demo", session_timeout=STEP_TIMEOUT) as client,
             open_pool(cluster.servers) as pool,
+            open_display(cluster.servers) as print_line,
             trio.open_nursery() as nursery,
         ):
-            script = Demo(cluster, client, pool)
+            script = Demo(cluster, client, pool, print_line)
             nursery.start_soon(require_progress, lambda: script.steps + pool.done)
             await script.play()
             nursery.cancel_scope.cancel()
@@ -77,12 +84,15 @@ async def _run(directory: Path) -> None:
 class Demo:
     """The script of the demo. `client` is connected to all servers."""
 
-    def __init__(self, cluster: LocalCluster, client: Client, pool: WorkerPool) -> None:
+    def __init__(
+        self, cluster: LocalCluster, client: Client, pool: WorkerPool, print_line: Callable[[str], None]
+    ) -> None:
         self.steps = 0
         """Number of steps printed so far."""
         self._cluster = cluster
         self._client = client
         self._pool = pool
+        self._print_line = print_line
         self._started_at = trio.current_time()
 
     async def play(self) -> None:
@@ -99,10 +109,12 @@ class Demo:
         await self._let_workers_work()
         await self._kill_leading_server()
 
+        await show_lease_expiry(self._client, self._print)
+
         faulty_jobs = await find_faulty_jobs(self._client, jobs)
         if faulty_jobs:
             raise Failure(f"jobs that were not done exactly once: {', '.join(faulty_jobs)}", ExitCode.NO)
-        click.echo(f"{len(jobs)} jobs, {len(jobs)} results, none twice: each was done exactly once.")
+        self._print_line(f"{len(jobs)} jobs, {len(jobs)} results, none twice: each was done exactly once.")
 
     async def _start_pool(self) -> list[str]:
         """Add the jobs, start the workers, and wait until one of them leads. Return the names of the jobs."""
@@ -232,7 +244,7 @@ class Demo:
 
     def _print(self, text: str) -> None:
         self.steps += 1
-        click.echo(f"{trio.current_time() - self._started_at:5.1f} s  {text}")
+        self._print_line(f"{trio.current_time() - self._started_at:5.1f} s  {text}")
 
 
 async def _wait_until(condition: Callable[[], bool]) -> None:

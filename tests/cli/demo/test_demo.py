@@ -8,6 +8,7 @@ import pytest
 import trio
 
 from coord.cli.demo.worker_pool import LEADER, SESSION_TIMEOUT
+from coord.testing.local.processes import STOP_TIMEOUT
 from tests.cli.processes import coord
 
 
@@ -21,6 +22,8 @@ async def test_demo_survives_a_deployment_and_three_leader_failures(tmp_path: Pa
         assert "150 jobs, 150 results, none twice: each was done exactly once." in printed
         for part in ("kill -9 w", "kill -STOP w", "was refused", "kill -9 member", "is back"):
             assert part in printed
+        assert "its key is deleted, bob has the lock" in printed
+        assert all(line.isascii() and line.isprintable() for line in demo.printed), "piped output is plain text"
         assert len(re.findall(r" (w|member )\d is restarted$", printed, re.MULTILINE)) == 7
         deployed = re.search(r"jobs began, none twice; longest time without a leader: (\S+) s", printed)
         assert deployed is not None
@@ -37,9 +40,11 @@ async def test_interrupted_demo_leaves_nothing_behind(tmp_path: Path) -> None:
         await demo.until_printed("leads the pool")
         assert len(demo.processes_left()) == 8  # three servers, four workers, and itself
 
+        interrupted_at = trio.current_time()
         status = await demo.interrupt()
 
         assert status == 130
+        assert trio.current_time() - interrupted_at < STOP_TIMEOUT, "no worker waits for a quorum"
         assert demo.processes_left() == []
         assert list(tmp_path.iterdir()) == []
 

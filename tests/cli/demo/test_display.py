@@ -1,0 +1,176 @@
+"""In a real terminal, `coord demo` shows the holders below its narration, and leaves only the narration behind."""
+
+import os
+import re
+import signal
+import sys
+from pathlib import Path
+
+import pytest
+import trio
+
+from tests.cli.demo import narrator
+from tests.cli.demo.narrator import FIRST_LINES, LONG_LINE
+from tests.cli.processes import MARK, marked_processes
+from tests.cli.tui.tmux import PROMPT, Terminal, terminal
+
+pytestmark = [pytest.mark.ci, pytest.mark.e2e, pytest.mark.needs("tmux", "ps"), pytest.mark.timeout(300)]
+
+DEMO = f"{sys.executable} -m coord demo"
+NARRATOR = f"{sys.executable} {narrator.__file__}"
+BOX_DRAWING = re.compile("[\u2500-\u257f]")
+ESCAPE_SEQUENCE = re.compile(r"\x1b\[[?\d;]*[a-zA-Z]")
+
+
+@pytest.fixture(autouse=True)
+def long_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let a single wait cover the whole demo on a busy machine."""
+    monkeypatch.setattr("tests.cli.tui.tmux.TEST_TIMEOUT", 150.0)
+
+
+async def read_transcript(window: Terminal) -> str:
+    """Return the scrollback and the screen, with wrapped lines joined."""
+    transcript = await window.run("capture-pane", "-p", "-J", "-S", "-")
+    return "\n".join(line.rstrip() for line in transcript.splitlines())
+
+
+async def assert_terminal_is_restored(window: Terminal) -> None:
+    await window.until_prompt()
+    transcript = await read_transcript(window)
+    assert not BOX_DRAWING.search(transcript), transcript
+    assert "Traceback" not in transcript
+    assert await window.run("display-message", "-p", "#{cursor_flag} #{wrap_flag}") == "1 1\n"
+
+
+def cut_between(text: str, start: str, end: str) -> str:
+    rest = text[text.index(start) :]
+    return rest[: rest.index(end)]
+
+
+async def test_panel_follows_the_holders_through_the_whole_demo(tmp_path: Path) -> None:
+    recording = tmp_path / "recording"  # has every frame, unlike the screens that a slow test would see
+    async with terminal(80, 24) as window:
+        await window.run("pipe-pane", f"cat > {recording}")
+        await window.enter(f"{DEMO}; echo exit code $?.")
+        screen = await window.until(lambda screen: bool(re.search(r"exit code \d", screen)))
+
+        assert "exit code 0." in screen
+        await assert_terminal_is_restored(window)
+
+    output = ESCAPE_SEQUENCE.sub("", recording.read_text(encoding="utf-8"))
+    failover = cut_between(output, "kill -9 w", "after the failure")
+    killed_worker = cut_between(failover, "w", ",")
+    bar_lengths = [row.count("━") for row in re.findall(rf"/pool/leader +{killed_worker} .*", failover)]
+    assert len(set(bar_lengths)) >= 3, failover
+    assert bar_lengths[-1] < max(bar_lengths) / 2, failover
+
+    next_failover = cut_between(output, "kill -STOP w", "after the failure")
+    next_leader = cut_between(next_failover, "w", ",")
+    assert re.search(rf"/pool/leader +{next_leader} ", next_failover)
+
+    # By now, each server has been restarted, and the leading server has been killed.
+    lease_step = cut_between(output, "bob waits", "exactly once")
+    assert re.search(r"/gpu/lock +ann ", lease_step)
+    assert re.search(r"/gpu/user +ann ", lease_step)
+
+
+@pytest.mark.parametrize("ending", ["Ctrl-C", "SIGTERM", "error"])
+async def test_aborted_demo_leaves_only_its_narration(tmp_path: Path, ending: str) -> None:
+    mark = str(tmp_path)
+    async with terminal(80, 24) as window:
+        await window.enter(f"TMPDIR={tmp_path} {MARK}={mark} {DEMO}")
+        await window.until_shown("Holders", "/pool/leader", "w1 is restarted")
+
+        if ending == "Ctrl-C":
+            await window.press("C-c")
+        elif ending == "SIGTERM":
+            os.kill(await window.program(), signal.SIGTERM)
+        else:  # the demo does not expect its worker to exit
+            children = await trio.run_process(
+                ["ps", "-ww", "-o", "pid,args", "--ppid", str(await window.program())], capture_stdout=True
+            )
+            (worker,) = re.findall(rb"(\d+) .* --name w1 ", children.stdout)
+            os.kill(int(worker), signal.SIGTERM)
+            await window.until_shown("a worker ended")
+
+        await assert_terminal_is_restored(window)
+        assert "three servers start" in await read_transcript(window)
+        assert marked_processes(mark) == []
+        assert list(tmp_path.iterdir()) == []
+
+
+async def test_resizing_keeps_the_narration_intact(coord_address: str) -> None:
+    """The window is so tall that tmux pushes no rewrapped line of the panel into the scrollback."""
+    async with terminal(80, 40, COLUMNS="80", LINES="40") as window:
+        await window.enter(f"{NARRATOR} {coord_address}")
+        await window.until_shown("/primary")
+
+        for width in (60, 90, 50):
+            await window.resize(width, 40)
+            await window.until_shown("╰" + "─" * (width - 2) + "╯")
+        os.kill(await window.program(), signal.SIGUSR1)
+        await window.until_shown("the end", "/primary")
+        await window.press("C-c")
+
+        await assert_terminal_is_restored(window)
+        assert "\n".join([*FIRST_LINES, LONG_LINE]) in await read_transcript(window)
+
+
+async def test_small_window_keeps_room_for_the_narration(coord_address: str) -> None:
+    async with terminal(40, 6) as window:
+        await window.enter(f"{NARRATOR} {coord_address}")
+        await window.until_shown(*FIRST_LINES[-5:])
+
+        await window.resize(60, 12)
+        await window.until_shown(*FIRST_LINES[-3:], "/primary")
+
+        await window.resize(40, 12)
+        screen = await window.until_shown("╰" + "─" * 38 + "╯")
+        assert screen.count("/primary") == 1
+
+        await window.resize(40, 6)
+        await window.until(lambda screen: not BOX_DRAWING.search(screen))
+
+
+async def test_panel_is_hidden_from_ctrl_z_until_fg(coord_address: str) -> None:
+    async with terminal() as window:
+        await window.enter(f"{NARRATOR} {coord_address}")
+        await window.until_shown("/primary")
+
+        await window.press("C-z")
+        await assert_terminal_is_restored(window)
+
+        await window.enter("bg; sleep 1")  # time for several frames
+        await window.until_shown(" &")
+        await assert_terminal_is_restored(window)
+
+        await window.enter("fg")
+        await window.until_shown("/primary")
+
+
+async def test_narration_continues_after_the_panel_fails(coord_address: str) -> None:
+    program = (
+        "from coord.cli.demo import display; del display.render_holders; "
+        f"import runpy; runpy.run_path('{narrator.__file__}', run_name='__main__')"
+    )
+    async with terminal() as window:
+        await window.enter(f'{sys.executable} -c "{program}" {coord_address}')
+        await window.until_shown("continues without the holders panel: NameError")
+
+        os.kill(await window.program(), signal.SIGUSR1)
+
+        await window.until_shown("the end")
+
+
+@pytest.mark.parametrize("template", ["TERM=dumb {}", "FORCE_COLOR=1 {} | cat"])
+async def test_output_is_plain_without_a_capable_terminal(coord_address: str, tmp_path: Path, template: str) -> None:
+    recording = tmp_path / "recording"
+    recording.touch()
+    async with terminal() as window:
+        await window.run("pipe-pane", f"cat > {recording}")
+        await window.enter(template.format(f"{NARRATOR} {coord_address}"))
+        await window.until_shown(FIRST_LINES[-1])
+        await window.press("C-c")
+        await window.until(lambda _: PROMPT.encode() in recording.read_bytes())
+
+    assert b"\x1b" not in recording.read_bytes()
