@@ -141,7 +141,7 @@ async def test_stuck_locks_are_on_the_first_screen_in_an_alert_and_in_the_histor
     screen, scrapes, history = await observe_service(tmp_path, has_faults=True)
 
     first_rows = screen.splitlines()[3:6]
-    flagged = [re.findall(r"! (\S+) +held for \w+ by ([\w-]+)", row) for row in first_rows]
+    flagged = [re.findall(r"! (\S+) +held for ≤?\w+ by ([\w-]+)", row) for row in first_rows]
     assert flagged == [[(HUNG, "hung")], [(DEADLOCKED[0], "pay-1")], [(DEADLOCKED[1], "pay-2")]], screen
     assert "3 problems" in screen
 

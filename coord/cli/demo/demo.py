@@ -147,7 +147,7 @@ class Demo:
         repeated_jobs = [job for job, count in begun.items() if count > 1]
         self._print(
             f"deployed: {len(begun)} jobs began, {len(repeated_jobs) or 'none'} twice; "
-            f"longest time without a leader: {max(leaderless_seconds):.2f} s"
+            f"leaderless for at most {max(leaderless_seconds):.2f} s"
         )
         if repeated_jobs:
             self._print(f"on a busy machine, a worker can lose its session of {SESSION_TIMEOUT:g} s, and its job")

@@ -23,7 +23,7 @@ from coord.cli.tui.data.rows import Owner, Row
 from coord.cli.tui.data.snapshot import read_snapshot
 from coord.cli.tui.data.trouble import DEFAULT_SLOW, TroubleRules, flag_trouble
 from coord.cli.tui.data.view import ClusterView, Topic
-from coord.cli.tui.listing import list_rows
+from coord.cli.tui.listing import find_matching_paths, list_rows
 from coord.cli.tui.screen import render_report
 from coord.cli.tui.state import PageState, Sort, UiState
 from coord.cli.tui.terminal import Terminal
@@ -53,7 +53,7 @@ _WEB_FONTS: Final = re.compile(r"@font-face \{.*?\}", re.DOTALL)  # rich's image
 )  # fmt: skip
 @click.option(
     "--slow", type=Duration(min=0, min_open=True), default=DEFAULT_SLOW, show_default=True,
-    help="Seconds after which holding a lock, waiting for a lock, or a held or due job counts as a problem.",
+    help="Seconds after which holding a lock, waiting for a lock, or a held or due queue item counts as a problem.",
 )  # fmt: skip
 @click.option(
     "--election", "elections", type=znode_path(), multiple=True,
@@ -161,7 +161,9 @@ def _make_document(view: ClusterView, state: UiState) -> dict[str, Any]:
     """Return the list of holders for JSON. Raises `Failure` if it is unknown, because it must not look empty."""
     if view.are_rows_old:
         raise Failure("no server can list the holders; `coord status` shows why", ExitCode.UNREACHABLE)
-    losses = [event for event in view.events if event.topic is Topic.LOSS and state.page.filter_text in event.text]
+    paths = find_matching_paths(view, state.page.filter_text)
+    losses = [event for event in view.events if event.topic is Topic.LOSS]
+    losses = [loss for loss in losses if loss.path in paths or state.page.filter_text in loss.text]
     gaps = [event for event in view.events if event.topic is Topic.GAP]
     return {
         "time": format_iso_time(view.wall_ms),

@@ -8,7 +8,7 @@ from math import inf
 from typing import Any, Final, NamedTuple, assert_never
 
 from coord.admin import RecipeKind
-from coord.cli.tui.data.problems import Problem, find_problems
+from coord.cli.tui.data.problems import Problem, find_problems, identify_problem
 from coord.cli.tui.data.rows import Owner, Row
 from coord.cli.tui.data.summaries import KINDS_WITH_SUMMARY
 from coord.cli.tui.data.view import ClusterEvent, ClusterView, Directory, Topic, identify_tenure
@@ -103,15 +103,21 @@ def _matches(row: Row, holders: Sequence[Owner], filter_text: str) -> bool:
     """Return whether the text is in the path or a holder's name, or begins a word of the kind or the group."""
     if filter_text in row.path:
         return True
-    kinds = f" {row.label}s"
+    kinds = [f"{row.label}s"]
     for holder in holders:
         if filter_text in holder.name or filter_text in holder.lease.name:
             return True
         if row.kind not in KINDS_WITH_SUMMARY:
-            kinds += f" {_choose_group(row, holder)}"
+            group = _choose_group(row, holder).lower()
+            kinds += [group, *group.split()]
         if holder.lease.kind == "lease":
-            kinds += " leases"
-    return f" {filter_text.lower()}" in kinds.lower()
+            kinds.append("leases")
+    return any(kind.startswith(filter_text.lower()) for kind in kinds)
+
+
+def find_matching_paths(view: ClusterView, filter_text: str) -> set[str]:
+    """Return the paths of the rows that match a filter. Their events match too, although they name no kind."""
+    return {row.path for row in view.rows if row.path and _matches(row, row.holders, filter_text)}
 
 
 def _sort_key(view: ClusterView, row: Row, holders: Sequence[Owner], sort: Sort) -> Any:
@@ -137,12 +143,13 @@ def list_events(view: ClusterView, state: UiState) -> list[ClusterEvent]:
     """
     events: list[ClusterEvent] = []
     filter_text = state.page.filter_text
+    paths = find_matching_paths(view, filter_text)
     hand_overs: Counter[Topic] = Counter()
     for event in reversed(view.events):
         if event.topic is Topic.GAP:
             is_listed = not events or events[-1].topic is not Topic.GAP
         elif filter_text or state.shows_all:
-            is_listed = filter_text in f"{event.text}: {event.why}"
+            is_listed = event.path in paths or filter_text in f"{event.text}: {event.why}"
         elif event.topic in (Topic.HAND_OVER, Topic.LEADER):
             hand_overs[event.topic] += 1
             is_listed = hand_overs[event.topic] <= MAX_LISTED_HAND_OVERS
@@ -230,11 +237,19 @@ def find_selected_id(view: ClusterView, state: UiState) -> str | None:
 
 
 def follow_selection(view: ClusterView, state: UiState) -> UiState:
-    """Record where the selected row is in a new view. If that row is gone, select the row at its position."""
+    """Record where the selected row is in a new view.
+
+    If a problem has cleared, select its holding. If any other row is gone, select the row at its position.
+    """
     if state.page.selection.row_id is None:
         return state
     row_ids = list_row_ids(view, state)
     if not row_ids:
         return state  # the page's data may not be read yet
     position = locate_selection(row_ids, state.page.selection)
+    if state.page.kind is PageKind.HOLDERS and state.page.selection.row_id not in row_ids:
+        for holding in list_holdings(view, state):
+            if identify_problem(holding.row) == state.page.selection.row_id:
+                position = row_ids.index(holding.id)
+                break
     return replace(state, page=replace(state.page, selection=RowSelection(row_ids[position], position)))

@@ -63,7 +63,8 @@ class Viewer:
             return True
         # This check comes first, so that the ACLs of another application cannot use up `MAX_CHECKED_ENTRIES`.
         if not may_reach(self._znodes, self._application, path):
-            return self.sees_as_operator()
+            self.refusals += 1
+            return False
         parent = parent_of(path)
         decision = self._decisions.get(parent)
         if decision is None:

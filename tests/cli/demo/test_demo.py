@@ -25,7 +25,7 @@ async def test_demo_survives_a_deployment_and_three_leader_failures(tmp_path: Pa
         assert "its key is deleted, bob has the lock" in printed
         assert all(line.isascii() and line.isprintable() for line in demo.printed), "piped output is plain text"
         assert len(re.findall(r" (w|member )\d is restarted$", printed, re.MULTILINE)) == 7
-        deployed = re.search(r"jobs began, none twice; longest time without a leader: (\S+) s", printed)
+        deployed = re.search(r"jobs began, none twice; leaderless for at most (\S+) s", printed)
         assert deployed is not None
         assert float(deployed[1]) < SESSION_TIMEOUT / 2, "the next leader does not wait for an expiry"
         assert len(re.findall(r", \d+\.\d\d s after the failure$", printed, re.MULTILINE)) == 3

@@ -5,12 +5,15 @@ import re
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from rich.console import Console
 
 from coord.admin import Actor, DeletionReason, RecipeKind
+from coord.cli.common.shortening import truncate
 from coord.cli.common.survey import NO_ANSWER, NOT_COORD
+from coord.cli.servers.top import _make_document
 from coord.cli.tui.data.events import make_tenure_events
 from coord.cli.tui.data.rows import Row, Summary, ZnodeInfo
 from coord.cli.tui.data.samples import Samples
@@ -150,7 +153,7 @@ def test_problems_are_listed_worst_first() -> None:
 
     subjects = [problem.subject for problem in list_problems(view, UiState())]
 
-    assert subjects == ["/scheduler", "/a-key", "/stuck", "/shop/hot", "/mild", "/shop", "/mail"]
+    assert subjects == ["/scheduler", "/stuck", "/shop/hot", "/mild", "/shop", "/mail"]
 
 
 def test_each_problem_is_reachable_while_the_worst_stays_visible() -> None:
@@ -299,4 +302,100 @@ def test_expiry_of_a_lease_is_a_routine_event() -> None:
 
     (event,) = make_tenure_events([expired])
 
-    assert (event.topic, event.is_trouble, event.text) == (Topic.HAND_OVER, False, "cy's lease on /pool/leader expired")
+    assert (event.topic, event.is_trouble, event.text) == (Topic.LEADER, False, "cy's lease on /pool/leader expired")
+
+
+@pytest.mark.parametrize("page", "13")
+@pytest.mark.parametrize(
+    ("reason", "successors", "newest"),
+    [
+        (DeletionReason.RELEASED, [], "old released"),
+        (DeletionReason.RELEASED, [2], "new leads"),
+        (DeletionReason.TAKEN_OVER, [1], "new leads"),
+    ],
+)
+def test_busy_lock_hides_no_change_of_leader(
+    page: str, reason: DeletionReason, successors: list[int], newest: str
+) -> None:
+    tenures = [tenure("old", 1, -20, -5, reason), *(tenure("new", number, -5, None, None) for number in successors)]
+    busy = [ClusterEvent(NOON_MS, number, Topic.HAND_OVER, "w acquired /hot", "") for number in range(50)]
+    view = replace(observe(), events=sorted([*make_tenure_events(tenures), *busy]))
+
+    screen = render(view, after(page, seen=view), USUAL)
+
+    assert re.findall(r"Z (.*) /pool/leader", screen)[0] == newest
+
+
+def test_selection_moves_from_a_cleared_problem_to_its_holding() -> None:
+    state = after("j", "k", seen=observe(old=STUCK))
+
+    view = observe(new=STUCK)
+
+    assert read_selected(view, follow_selection(view, state)).startswith("/stuck hung")
+
+
+def test_silent_session_is_one_problem_that_hides_no_other_trouble() -> None:
+    keys = [f"/keys/{number}" for number in range(28)]
+    frozen = lease_info(9, "frozen", *keys, kazoo("/lock", 0), candidate("/scheduler", 0), remaining=2)
+    namesake = lease_info(8, "frozen", "/a-key", kazoo("/other", 0), remaining=1)
+
+    problems = list_problems(observe(old=[frozen], new=[namesake]), UiState())
+
+    assert [(problem.subject, problem.text, problem.is_urgent) for problem in problems] == [
+        ("/scheduler", "frozen is not renewing, 2.0 s left (this and 29 more)", True),
+        ("/other", "frozen is not renewing, 1.0 s left (this and 1 more)", True),
+        ("/lock", "held for 5m by frozen", False),
+    ]
+
+
+def test_problem_names_the_holder_that_expires_first() -> None:
+    holders = [lease_info(20 + n, f"w{n}", kazoo("/s", n, PERMIT), remaining=2 - n) for n in range(2)]
+
+    (problem,) = list_problems(observe(new=holders), UiState())
+
+    assert problem.text == "w1 is not renewing, 1.0 s left"
+    assert problem.row is not None
+    assert problem.row.holders[0].name == "w1"
+
+
+def test_long_problem_is_cut_at_its_end() -> None:
+    view = observe(old=[lease_info(9, "frozen", kazoo("/long" * 10, 0), remaining=1.4)])
+
+    assert re.search(r"frozen is not renewing, 1.4 s left[^…]*…$", read_selected(view, UiState()))
+
+
+@pytest.mark.parametrize("spaces", [40, 1800])
+def test_path_with_many_spaces_takes_little_work(spaces: int) -> None:
+    event = ClusterEvent(NOON_MS, 0, Topic.LOSS, "w lost /" + "a " * spaces + "b" * 200, "session expired")
+
+    with patch("coord.cli.tui.pages.events.truncate", wraps=truncate) as spy:
+        assert "session expired" in render(replace(observe(), events=[event]), UiState(), USUAL)
+
+    assert spy.call_count < 500
+
+
+def test_only_the_stuck_holder_of_a_shared_lock_is_marked() -> None:
+    view = observe(
+        old=[lease_info(8, "hung", kazoo("/s", 0, PERMIT))], new=[lease_info(9, "fine", kazoo("/s", 1, PERMIT))]
+    )
+
+    assert re.findall(r"! /s +(hung|fine)", render(view, UiState(), USUAL)) == ["hung"]
+
+
+@pytest.mark.parametrize("has_quorum", [True, False])
+def test_details_mark_a_silent_holder_only_with_a_quorum(*, has_quorum: bool) -> None:
+    view = observe(new=[lease_info(9, "web", kazoo("/short", 0), remaining=2.0)], has_quorum=has_quorum)
+
+    screen = render(view, UiState(PageState(PageKind.DETAILS, "/short"), (PageState(),)), USUAL)
+
+    assert ("! holds" in screen) == has_quorum
+
+
+def test_filter_by_kind_keeps_the_events_of_the_matching_rows() -> None:
+    losses = [ClusterEvent(NOON_MS, 0, Topic.LOSS, f"w lost {path}", "", path) for path in ("/primary", "/reboots")]
+    view = replace(observe(new=MIXED), events=losses)
+
+    for page in PageKind.EVENTS, PageKind.HOLDERS:
+        state = UiState(PageState(page, filter_text="election"))
+        assert re.findall(r"w lost (\S+)", render(view, state, USUAL)) == ["/primary"]
+    assert [loss["path"] for loss in _make_document(view, state)["losses"]] == ["/primary"]

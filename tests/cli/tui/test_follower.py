@@ -237,3 +237,16 @@ async def test_waiter_behind_a_hidden_holder_is_not_said_to_have_acquired_the_lo
 
     assert view.held_since.get(waiter) is None
     assert not any("waiter acquired" in event.text for event in view.events)
+
+
+async def test_end_of_a_lease_before_the_start_comes_from_the_history(client: Client) -> None:
+    lease = client.lock(LOCK).lease("task")
+    await lease.acquire(60)
+    await lease.release()
+    follower = HistoryFollower()
+    model = ClusterView(time.time_ns() // 1_000_000, last_leased={LOCK: 0})
+
+    for _ in range(2):
+        await follower.update([client], model, TEST_TIMEOUT)
+        view = follower.add_to(model)
+        assert view.last_leased == {LOCK: view.events[-1].at_ms}

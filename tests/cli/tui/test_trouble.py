@@ -66,8 +66,8 @@ def test_trouble_names_its_holder() -> None:
 
     assert trouble(model) == [
         ("/jobs", ["a job has run for 1d"]),
-        ("/shared", ["frozen is not renewing, 3.0 s left", "held for 1d by quiet"]),
-        ("/waited", ["held for 1d by quiet, 1 waiting"]),
+        ("/shared", ["frozen is not renewing, 3.0 s left", "held for ≤1d by quiet"]),
+        ("/waited", ["held for ≤1d by quiet, 1 waiting"]),
         ("/a", []),
     ]
 
@@ -90,13 +90,28 @@ def test_old_lease_is_no_trouble_even_with_a_waiter_and_near_its_end() -> None:
     assert trouble(model) == [("/staging", [])]
 
 
+@pytest.mark.parametrize(("seconds", "expected"), [(59, []), (61, ["1 waiting for 1m"])])
+def test_wait_counts_from_the_end_of_a_lease(seconds: int, expected: list[str]) -> None:
+    leases = [
+        lease_info(number, "w", kazoo("/gpu", number), kind="session" if number else "lease") for number in range(4)
+    ]
+    infos = {lease.znodes[0]: ZnodeInfo(1, NOON_MS - DAY_MS, b"", 0) for lease in leases}
+    samples = Samples()
+
+    for gone, at in enumerate([0, 30, seconds]):
+        answers = [ServerAnswer(address, status(member, at)) for member, address in ADDRESSES.items()]
+        view = samples.observe(Sample(at, answers, leases[gone:], infos))
+
+    assert trouble(flag_trouble(view, TroubleRules())) == [("/gpu", expected)]
+
+
 def test_long_hold_next_to_a_lease_names_the_session() -> None:
     model = seen(
         lease_info(1, "run-1", kazoo("/shared", 1, "__rlock__"), kind="lease"),
         lease_info(2, "hung", kazoo("/shared", 2, "__rlock__")),
     )
 
-    assert trouble(model) == [("/shared", ["held for 1d by hung"])]
+    assert trouble(model) == [("/shared", ["held for ≤1d by hung"])]
     assert model.rows[0].holders[0].name == "hung"
 
 
@@ -140,7 +155,7 @@ def test_operator_can_declare_the_locks_of_a_subtree_to_be_elections() -> None:
 
     model = with_ages(ages, TroubleRules(elections=["/spark"]))
 
-    assert trouble(model) == [("/sparkle", ["held for 16m by w3"]), ("/spark/leader", [])]
+    assert trouble(model) == [("/sparkle", ["held for ≤16m by w3"]), ("/spark/leader", [])]
 
 
 def test_short_wait_and_young_job_are_no_trouble() -> None:

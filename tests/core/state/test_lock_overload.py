@@ -59,7 +59,8 @@ def test_sustained_timeouts_are_reported_with_the_counts_of_the_last_minute() ->
 @pytest.mark.parametrize(
     ("timeouts", "acquisitions", "is_overloaded"),
     [
-        pytest.param([2, 0, 2, 0, 0, 2], 18, True, id="at all thresholds"),
+        pytest.param([2, 0, 2, 0, 0, 0], 18, True, id="at all thresholds"),
+        pytest.param([36, 0, 0, 36, 0, 0], 1, True, id="together every 30 s"),
         pytest.param([1] * 6, 0, False, id="occasional"),
         pytest.param([2] * 6, 19, False, id="small share"),
         pytest.param([1, 50, 50, 1], 0, False, id="one burst"),

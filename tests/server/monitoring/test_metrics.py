@@ -266,8 +266,10 @@ def test_lock_rate_is_not_summed_over_members_and_ignores_a_replayed_log(tmp_pat
     cluster |= member_series("2", is_leader=False, **steady)
     cluster |= member_series("3", is_leader=False, **restarted)
 
-    check_panel(tmp_path, "Lock acquisitions and timeouts", cluster, 1)
-    check_panel(tmp_path, "Lock acquisitions and timeouts", member_series("1", is_leader=True, **restarted), None)
+    check_panel(tmp_path, "Lock acquisitions, timeouts and refusals", cluster, 1)
+    check_panel(
+        tmp_path, "Lock acquisitions, timeouts and refusals", member_series("1", is_leader=True, **restarted), None
+    )
 
 
 def test_first_row_of_the_dashboard_shows_all_lock_metrics() -> None:

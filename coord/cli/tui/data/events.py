@@ -88,11 +88,11 @@ def make_tenure_events(tenures: Iterable[Tenure]) -> Iterator[ClusterEvent]:
         name = format_client(tenure.owner, tenure.name)
         what = describe_part(tenure.recipe, tenure.part)
         order = 2 * tenure.token  # leaves `order + 1` for the release, before the next holder's acquisition
+        topic = Topic.LEADER if tenure.kind is RecipeKind.ELECTION else Topic.HAND_OVER
 
         # The beginning of the tenure.
         if tenure.since is not None and tenure.kind is not RecipeKind.QUEUE:
             verb = _VERBS.get(tenure.kind, "acquired")
-            topic = Topic.LEADER if tenure.kind is RecipeKind.ELECTION else Topic.HAND_OVER
             yield ClusterEvent(to_epoch_ms(tenure.since), order, topic, f"{name} {verb} {what}", "", tenure.path)
         if tenure.until is None:
             continue
@@ -106,12 +106,15 @@ def make_tenure_events(tenures: Iterable[Tenure]) -> Iterator[ClusterEvent]:
             continue
         if tenure.reason is DeletionReason.EXPIRED:
             text = f"{name}'s lease on {what} expired"
-            yield ClusterEvent(until_ms, order + 1, Topic.HAND_OVER, text, "", tenure.path)
+            yield ClusterEvent(until_ms, order + 1, topic, text, "", tenure.path)
             continue
         if tenure.since is not None and tenure.reason is DeletionReason.RELEASED:
             why = f"held for {duration((tenure.until - tenure.since).total_seconds())}"
-        verb = "handed over" if tenure.reason is DeletionReason.TAKEN_OVER else "released"
-        yield ClusterEvent(until_ms, order + 1, Topic.HAND_OVER, f"{name} {verb} {what}", why, tenure.path)
+        verb = "released"
+        if tenure.reason is DeletionReason.TAKEN_OVER:
+            verb = "handed over"
+            topic = Topic.HAND_OVER  # the successor's event reports the change of leader
+        yield ClusterEvent(until_ms, order + 1, topic, f"{name} {verb} {what}", why, tenure.path)
 
     for (loss, recipe), parts in lost_parts.items():
         what = describe_part(recipe, ", ".join(sorted(filter(None, parts))))

@@ -33,10 +33,10 @@ from coord_protocol.extensions import HistoryScope
 SLICE: Final = 5000  # transactions in one query
 LOOK_BACK: Final = 1_000_000  # transactions; a few minutes of reading if they all concern locks
 MAX_HAND_OVERS: Final = 2500  # since the previous update, or before the first update; the newest are read
-MAX_CHANGED_LOCKS: Final = 1000  # backlog of about a minute; beyond it, only locks with a loss are queued
+MAX_CHANGED_LOCKS: Final = 1000  # backlog of about a minute; beyond it, only elections and locks with a loss are queued
 
 _EPHEMERALS: Final = Selection("/", HistoryScope.SUBTREE, only_ephemeral=True, max_data_bytes=1024)
-_ONLY_LOSSES: Final = "of the earlier events about holders, only losses are listed"
+_NO_HAND_OVERS: Final = "earlier hand-overs are left out, but no loss or change of leader"
 
 
 @dataclass(slots=True)
@@ -50,7 +50,7 @@ class _UnreadRange:
     hand_overs: int = 0
     """Number of routine hand-overs in the slices that have been read."""
 
-    only_losses: bool = False
+    skips_hand_overs: bool = False
     """Whether a limit was reached, so that the older hand-overs of this range are left out."""
 
 
@@ -76,6 +76,7 @@ class HistoryFollower:
         self._events = HolderEvents()
         self._lost_tenures: dict[str, Tenure] = {}
         self._held_since: dict[str, int | None] = {}
+        self._last_leased: dict[str, int] = {}
         self._blocked: set[str] = set()
         """Znodes that come first in the list of sessions, but wait for a contender that this list lacks."""
         self._summaries = Summaries()
@@ -98,6 +99,7 @@ class HistoryFollower:
             events=sorted(events),
             losses=sorted(self._lost_tenures.values(), key=lambda tenure: tenure.token, reverse=True),
             held_since=dict(self._held_since),
+            last_leased={path: max(ms, self._last_leased.get(path, 0)) for path, ms in view.last_leased.items()},
             why_events_missing=self._problem or (HIDDEN if self.is_filtered else ""),
         )
 
@@ -118,6 +120,7 @@ class HistoryFollower:
         holder_znodes = {holder.znode for row in view.rows for holder in row.holders}
         self._held_since = {znode: ms for znode, ms in self._held_since.items() if znode in holder_znodes}
         self._blocked &= holder_znodes
+        self._last_leased = {path: ms for path, ms in self._last_leased.items() if path in view.last_leased}
         if not clients:
             self._problem = "no server can read the history"
             return
@@ -225,10 +228,10 @@ class HistoryFollower:
         """Count a routine hand-over, and return whether it is listed. The first one beyond a limit becomes a gap."""
         unread.hand_overs += 1
         exceeds_limit = unread.hand_overs > MAX_HAND_OVERS or len(self._changed_locks) >= MAX_CHANGED_LOCKS
-        if exceeds_limit and not unread.only_losses:
-            unread.only_losses = True
-            self._events.add(make_gap_event(unread.until_ms, _ONLY_LOSSES))
-        return not unread.only_losses
+        if exceeds_limit and not unread.skips_hand_overs:
+            unread.skips_hand_overs = True
+            self._events.add(make_gap_event(unread.until_ms, _NO_HAND_OVERS))
+        return not unread.skips_hand_overs
 
     async def _read_changed_locks(self, client: Client, view: ClusterView, seconds: float) -> None:
         """Read the holders of the changed locks, beginning with elections and the locks that may have been lost."""
@@ -290,6 +293,8 @@ class HistoryFollower:
         for tenure in tenures:
             self._blocked.discard(tenure.znode)
             self._held_since[tenure.znode] = None if tenure.since is None else to_epoch_ms(tenure.since)
+            if tenure.owner.kind == "lease":
+                self._last_leased[tenure.path] = max(_end_ms(tenure), self._last_leased.get(tenure.path, 0))
             if tenure.is_loss:
                 self._lost_tenures[identify_tenure(tenure)] = tenure
             else:

@@ -288,7 +288,8 @@ class ClusterPoller:
                 continue
 
             is_filtered = any(lease.is_filtered for lease in leases)
-            leases = [lease for lease in leases if lease.znodes or not lease.is_filtered]  # drop other applications
+            # A session or lease whose znodes are all hidden would look idle, so it gets no row.
+            leases = [lease for lease in leases if lease.znodes or not lease.is_filtered]
             leases = _apply_chroot(leases, self._servers.chroot)
             with trio.move_on_after(ANSWER_TIMEOUT):
                 await self._cache.update(client, leases, urgent_znodes)

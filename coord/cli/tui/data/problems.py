@@ -1,5 +1,6 @@
 """Lists the problems of the cluster and of its rows, the worst first."""
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
@@ -24,7 +25,11 @@ class Problem(NamedTuple):
 
     @property
     def id(self) -> str:
-        return f"problem {self.subject if self.row is None else self.row.id}"
+        return f"problem {self.subject}" if self.row is None else identify_problem(self.row)
+
+
+def identify_problem(row: Row) -> str:
+    return f"problem {row.id}"
 
 
 def find_problems(view: ClusterView, rows: Iterable[Row]) -> list[Problem]:
@@ -35,9 +40,7 @@ def find_problems(view: ClusterView, rows: Iterable[Row]) -> list[Problem]:
     elif view.diagnosis is not None:
         problems.append(Problem("cluster", view.diagnosis.summary, is_urgent=view.leader is None))
 
-    troubled = [row for row in rows if row.trouble]
-    troubled.sort(key=lambda row: (min(row.trouble), -_measure_severity(view, row), row.subject))
-    for row in troubled:
+    for row in _rank_troubled(view, _merge_silent_sessions(view, rows)):
         text = "; ".join(row.trouble.values())
         problems.append(Problem(row.subject, text, Trouble.EXPIRING in row.trouble, row))
 
@@ -45,9 +48,38 @@ def find_problems(view: ClusterView, rows: Iterable[Row]) -> list[Problem]:
     return sorted(problems, key=lambda problem: not problem.is_urgent)
 
 
+def _rank_troubled(view: ClusterView, rows: Iterable[Row]) -> list[Row]:
+    """Return the rows that are in trouble, the worst first."""
+    troubled = [row for row in rows if row.trouble]
+    return sorted(troubled, key=lambda row: (min(row.trouble), -_measure_severity(view, row), row.subject))
+
+
+def _merge_silent_sessions(view: ClusterView, rows: Iterable[Row]) -> Iterator[Row]:
+    """Yield the rows, with each session's missed renewal only in its most important row. Other trouble stays."""
+    by_session: defaultdict[int, list[Row]] = defaultdict(list)
+    for row in rows:
+        if Trouble.EXPIRING in row.trouble:
+            by_session[row.holders[0].lease.lease_id].append(row)
+        else:
+            yield row
+
+    for expiring in by_session.values():
+        first, *others = _rank_troubled(view, expiring)
+        trouble = dict(first.trouble)
+        if others:
+            trouble[Trouble.EXPIRING] += f" (this and {count(len(others))} more)"
+        yield first._replace(trouble=trouble)
+        for row in others:
+            trouble = dict(row.trouble)
+            del trouble[Trouble.EXPIRING]
+            yield row._replace(trouble=trouble)
+
+
 def _measure_severity(view: ClusterView, row: Row) -> float:
     """Return a number that ranks the rows whose worst trouble is of the same kind. Higher is worse."""
     match min(row.trouble):
+        case Trouble.EXPIRING if row.kind is RecipeKind.ZNODE:
+            return -1
         case Trouble.EXPIRING:
             return float("inf") if row.kind is RecipeKind.ELECTION else len(row.waiters)
         case Trouble.TIMEOUTS if row.overload:
@@ -57,7 +89,7 @@ def _measure_severity(view: ClusterView, row: Row) -> float:
         case Trouble.DEAD_LETTERS:
             return row.summary.dead_letters
         case Trouble.LONG_WAIT:
-            return view.age(row.waiters[0]) if row.waiters else row.summary.oldest_due_age
+            return view.longest_wait(row) if row.waiters else row.summary.oldest_due_age
         case _:
             return view.longest_hold(row)
 

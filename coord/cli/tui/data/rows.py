@@ -127,6 +127,9 @@ class Row(NamedTuple):
     trouble: Mapping[Trouble, str] = MappingProxyType({})
     """A short text for each kind of trouble, the most urgent first."""
 
+    stuck_znodes: frozenset[str] = frozenset()
+    """Znodes of the holders that have held the lock for too long."""
+
     quota: QuotaUse | None = None
     """The quota of the znode, if the row is about that quota."""
 
@@ -135,7 +138,7 @@ class Row(NamedTuple):
 
     @property
     def label(self) -> str:
-        """The kind, as the list shows it."""
+        """The kind of the recipe, or "quota" for the row of a quota."""
         return "quota" if self.quota else self.kind
 
     @property

@@ -121,6 +121,7 @@ class Samples:
         self._lock_rates = LockRates()
         self._rows: Sequence[Row] = ()
         self._last_seen_waiting: dict[str, int] = {}
+        self._last_leased: dict[str, int] = {}
         self._wall_ms = 0
 
     def observe(self, sample: Sample) -> ClusterView:
@@ -136,6 +137,7 @@ class Samples:
         if sample.leases is not None:
             self._rows = build_rows(sample.leases, sample.infos)
             self._note_waiters()
+        self._note_leases()
 
         # Build the view.
         diagnosis = diagnose(statuses)
@@ -151,6 +153,7 @@ class Samples:
             watches=sum(status.watches for status in statuses),
             rows=self._rows,
             last_seen_waiting=self._last_seen_waiting,
+            last_leased=self._last_leased,
             are_rows_old=sample.leases is None,
             why_incomplete=_why_incomplete(sample),
             locks_per_second=self._lock_rates.locks_per_second(),
@@ -183,6 +186,14 @@ class Samples:
                     self._last_seen_waiting[holder.znode] = known[holder.znode]
             for waiter in row.waiters:
                 self._last_seen_waiting[waiter.znode] = self._wall_ms
+
+    def _note_leases(self) -> None:
+        """Remember when each lock with waiters was last seen leased, because the history may be late or hidden."""
+        awaited = [row for row in self._rows if row.waiters]
+        self._last_leased = {row.path: self._last_leased.get(row.path, 0) for row in awaited}
+        for row in awaited:
+            if any(holder.lease.kind == "lease" for holder in row.holders):
+                self._last_leased[row.path] = self._wall_ms
 
     def _add_rates(self, answers: Sequence[ServerAnswer]) -> None:
         activities = []

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
+from math import inf
 from typing import Final
 
 from coord.admin import RecipeKind
@@ -62,21 +63,27 @@ def _add_overloads(view: ClusterView) -> list[Row]:
     return rows + [Row(path, RecipeKind.LOCK, overload=lock) for path, lock in overloads.items()]
 
 
-def is_running_low(owner: Owner) -> bool:
+def is_running_low(view: ClusterView, owner: Owner) -> bool:
     """Return whether a session is about to expire. Nothing renews a lease in the background, so it may run out."""
+    if view.leader is None:
+        return False  # nothing expires without a quorum
     return owner.lease.kind == "session" and owner.lease.remaining_ms < LOW_TIME_SHARE * owner.lease.ttl_ms
 
 
 def _flag_row(view: ClusterView, row: Row, slow: float) -> Row:
+    if row.kind is RecipeKind.JOB:
+        slow = max(slow, MAX_NORMAL_JOB_SECONDS)
     trouble = dict(sorted(_find_trouble(view, row, slow)))
     if not trouble:
         return row
 
-    def rank(holder: Owner) -> tuple[bool, bool, float]:
-        return is_running_low(holder), holder.lease.kind == "session", view.hold_seconds(holder)
+    def rank(holder: Owner) -> tuple[float, bool, float]:
+        expires_in = holder.lease.remaining_ms if is_running_low(view, holder) else inf
+        return expires_in, holder.lease.kind == "lease", -view.hold_seconds(holder)
 
-    holders = sorted(row.holders, key=rank, reverse=True)
-    return row._replace(trouble=trouble, holders=holders)
+    holders = sorted(row.holders, key=rank)
+    stuck = _find_stuck(view, row, slow) if Trouble.LONG_HOLD in trouble else []
+    return row._replace(trouble=trouble, holders=holders, stuck_znodes=frozenset(holder.znode for holder in stuck))
 
 
 def _find_trouble(view: ClusterView, row: Row, slow: float) -> Iterator[tuple[Trouble, str]]:
@@ -88,15 +95,14 @@ def _find_trouble(view: ClusterView, row: Row, slow: float) -> Iterator[tuple[Tr
     if view.leader is None or row.kind is RecipeKind.SESSION:
         return  # without a quorum, no client can renew or release anything, and an idle session has nothing to lose
 
-    if silent := [holder for holder in row.holders if is_running_low(holder)]:
-        left = duration(silent[0].lease.remaining_ms / 1000)
-        yield Trouble.EXPIRING, f"{silent[0].name} is not renewing, {left} left"
+    if silent := [holder for holder in row.holders if is_running_low(view, holder)]:
+        first = min(silent, key=lambda holder: (holder.lease.remaining_ms, -view.hold_seconds(holder)))
+        left = duration(first.lease.remaining_ms / 1000)
+        yield Trouble.EXPIRING, f"{first.name} is not renewing, {left} left"
 
     match row.kind:
-        case RecipeKind.LOCK | RecipeKind.SEMAPHORE:
+        case RecipeKind.LOCK | RecipeKind.SEMAPHORE | RecipeKind.JOB:
             yield from _find_lock_trouble(view, row, slow)
-        case RecipeKind.JOB:
-            yield from _find_lock_trouble(view, row, max(slow, MAX_NORMAL_JOB_SECONDS))
         case RecipeKind.QUEUE:
             if (held := view.longest_hold(row)) >= slow:
                 yield Trouble.OLD_JOB, f"a job has run for {_format_roughly(held)}"
@@ -109,17 +115,21 @@ def _find_lock_trouble(view: ClusterView, row: Row, slow: float) -> Iterator[tup
         requests = row.overload.timeouts + row.overload.acquisitions
         yield Trouble.TIMEOUTS, f"{count(row.overload.timeouts)} of {count(requests)} recent requests timed out"
 
-    # A lease is meant to last long, and ends by itself, so neither its hold nor the wait for it is trouble.
-    sessions = [holder for holder in row.holders if holder.lease.kind == "session"]
-    has_lease = len(sessions) < len(row.holders)
-
     # The hold alone counts, because waiters with a timeout come and go, and try-locks never join the queue.
-    if stuck := [holder for holder in sessions if view.hold_seconds(holder) >= slow]:
+    if stuck := _find_stuck(view, row, slow):
         oldest = max(stuck, key=view.hold_seconds)
+        hold = view.find_hold(oldest)
+        bound = "" if hold and hold.is_exact else "≤"
+        held = _format_roughly(view.hold_seconds(oldest))
         waiting = f", {count(len(row.waiters))} waiting" if row.waiters else ""
-        yield Trouble.LONG_HOLD, f"held for {_format_roughly(view.hold_seconds(oldest))} by {oldest.name}{waiting}"
-    elif row.waiters and not has_lease and (waited := view.age(row.waiters[0])) >= slow:
+        yield Trouble.LONG_HOLD, f"held for {bound}{held} by {oldest.name}{waiting}"
+    elif row.waiters and (waited := view.longest_wait(row)) >= slow:
         yield Trouble.LONG_WAIT, f"{count(len(row.waiters))} waiting for {_format_roughly(waited)}"
+
+
+def _find_stuck(view: ClusterView, row: Row, slow: float) -> list[Owner]:
+    """Return the sessions that have held a lock for too long. A lease is meant to last long, and ends by itself."""
+    return [holder for holder in row.holders if holder.lease.kind == "session" and view.hold_seconds(holder) >= slow]
 
 
 def _format_roughly(seconds: float) -> str:

@@ -80,7 +80,7 @@ class Topic(StrEnum):
     """A holder has acquired or released something, or its fixed-time lease has expired."""
 
     LEADER = "leader"
-    """A client has become the leader of an election."""
+    """A client has become the leader of an election, has resigned, or its lease as the leader has expired."""
 
     LOSS = "loss"
     """A holder has lost something instead of releasing it."""
@@ -305,6 +305,9 @@ class ClusterView:
     last_seen_waiting: Mapping[str, int] = field(default_factory=dict)
     """Time in ms of the last sample in which a contender has waited, by its znode. Its hold has begun later."""
 
+    last_leased: Mapping[str, int] = field(default_factory=dict)
+    """For the path of each lock with waiters, the last known time in ms at which a lease has held it, or 0."""
+
     losses: Sequence[Tenure] = ()
     """Recent tenures of all recipes that ended in a loss, the newest first."""
 
@@ -339,6 +342,10 @@ class ClusterView:
     def longest_hold(self, row: Row) -> float:
         """Return the seconds of a row's oldest hold."""
         return max(map(self.hold_seconds, row.holders), default=0.0)
+
+    def longest_wait(self, row: Row) -> float:
+        """Return the seconds for which a row's first waiter has waited since a lease last held the lock."""
+        return min(self.age(row.waiters[0]), self.seconds_since(self.last_leased.get(row.path, 0)))
 
     def list_items(self, path: str) -> Sequence[ListedItem]:
         """Return the listed items of the queue `path`; nothing for other paths, and before the first read."""

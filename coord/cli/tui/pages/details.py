@@ -83,8 +83,8 @@ def _render_present(view: ClusterView, row: Row, selected_id: str | None) -> Ren
         _make_contender_columns(view, row),
         contenders,
         selected,
-        row_style=lambda contender: URGENT if is_running_low(contender.owner) else "",
-        row_mark=lambda contender: TROUBLE_MARK if is_running_low(contender.owner) else "",
+        row_style=lambda contender: URGENT if is_running_low(view, contender.owner) else "",
+        row_mark=lambda contender: TROUBLE_MARK if is_running_low(view, contender.owner) else "",
     )
     return Docked(table, top=title, bottom=_describe_owner(view, row, contenders[selected or 0].owner))
 

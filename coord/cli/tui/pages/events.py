@@ -1,5 +1,6 @@
 """The page with all events, and the short list of the newest events below the holders."""
 
+from bisect import bisect_right
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -9,13 +10,13 @@ from rich.console import Console, ConsoleOptions, RenderableType, RenderResult
 
 from coord.cli.common.shortening import truncate
 from coord.cli.tui.data.view import ClusterEvent, ClusterView, Topic
-from coord.cli.tui.listing import list_events, locate_selection
+from coord.cli.tui.listing import find_matching_paths, list_events, locate_selection
 from coord.cli.tui.state import UiState
 from coord.cli.tui.widgets.docked import Docked
 from coord.cli.tui.widgets.names import NameCell
 from coord.cli.tui.widgets.styles import LABEL, TROUBLE
 from coord.cli.tui.widgets.table import Column, ScrollingTable
-from coord.cli.tui.widgets.text import FRAME_HEIGHT, choose_title_style, render_list_title, render_panel
+from coord.cli.tui.widgets.text import FRAME_HEIGHT, choose_title_style, make_line, render_list_title, render_panel
 from coord.cli.tui.widgets.times import format_clock
 from coord_protocol.printable import printable
 
@@ -62,19 +63,26 @@ def render_newest_events(view: ClusterView, state: UiState, height: int | None) 
 
 
 def _choose_newest(view: ClusterView, filter_text: str, max_events: int) -> list[ClusterEvent]:
-    """Return the newest events. A busy lock must not hide a recent new leader, loss or event about a member."""
+    """Return the newest events. A busy lock must not hide a recent change of leader, loss or member event."""
     newest_first = view.events[::-1]
     gaps = [event for event in newest_first if event.topic is Topic.GAP]
     events = [event for event in newest_first if event.topic is not Topic.GAP]
-    events = [event for event in events if event.topic is Topic.MEMBER or filter_text in event.text]
+    paths = find_matching_paths(view, filter_text)
+    events = [
+        event for event in events if event.topic is Topic.MEMBER or event.path in paths or filter_text in event.text
+    ]
     recent = [event for event in events if event.topic is not Topic.HAND_OVER and _is_recent(view, event)]
     leaders = [event for event in recent if event.topic is Topic.LEADER]
     losses = [event for event in recent if event.topic is Topic.LOSS]
-    latest = sorted([*events[:max_events], *gaps[:1]], reverse=True)
 
     # The newest event of each sort comes first, so that no sort can fill the panel.
-    by_precedence = dict.fromkeys([*leaders[:1], *losses[:1], *recent[:1], *events[:1], *recent, *latest])
-    return sorted(list(by_precedence)[:max_events], reverse=True)
+    by_precedence = [sort[0] for sort in (leaders, losses, recent, events) if sort]
+    by_precedence += recent
+
+    # Routine events and the newest gap fill the remaining lines.
+    by_precedence += sorted(events[:max_events] + gaps[:1], reverse=True)
+    distinct = list(dict.fromkeys(by_precedence))
+    return sorted(distinct[:max_events], reverse=True)
 
 
 def _is_recent(view: ClusterView, event: ClusterEvent) -> bool:
@@ -97,14 +105,26 @@ def _make_columns(view: ClusterView, state: UiState) -> Sequence[Column[ClusterE
 
 @dataclass(frozen=True, slots=True)
 class Sentence:
-    """A sentence that loses the middle of its longest words if it is too long, because its end has the reason."""
+    """A sentence that loses the middle of its longest words if it is too long."""
 
     text: str
 
+    keeps_end: bool = True
+    """Whether a sentence that is still too long loses its middle instead of its end. An event ends with its reason."""
+
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
-        words = printable(self.text).split(" ")
-        max_word_width = min(max(map(cell_len, words)), options.max_width)
-        while max_word_width > MIN_WORD_WIDTH and cell_len(" ".join(words)) > options.max_width:
-            max_word_width -= 1
-            words = [truncate(word, max_word_width, is_name=True) for word in printable(self.text).split(" ")]
-        yield NameCell(" ".join(words))
+        text = _shorten_words(printable(self.text), options.max_width)
+        yield NameCell(text) if self.keeps_end else make_line(text)
+
+
+def _shorten_words(text: str, width: int) -> str:
+    words = text.split(" ")
+    if cell_len(text) <= width or len(words) > width:  # so many words can never fit
+        return text
+
+    def shorten(word_width: int) -> str:
+        return " ".join(truncate(word, word_width, is_name=True) for word in words)
+
+    wider = range(MIN_WORD_WIDTH + 1, width + 1)
+    extra_width = bisect_right(wider, width, key=lambda word_width: cell_len(shorten(word_width)))
+    return shorten(MIN_WORD_WIDTH + extra_width)

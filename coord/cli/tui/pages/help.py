@@ -23,11 +23,13 @@ KEYS: Final = {
 """These lines fit a screen of 40 × 10 cells."""
 
 TERMS: Final = {
-    "!": "a problem; --slow sets the limit for holds, waits and jobs",
+    "!": "a problem; --slow sets the limit for holds, waits and queue items",
     "lock": "also an election of kazoo or Curator, unless --election names it",
-    "+2": "two more holders; the details list them",
+    "+2": "on the jobs page: two more holders; the details list them",
     "held": "time since the client became the holder; ≤ means at most",
+    "━━━···": "the share of the session timeout or lease time that is left",
     "left": "time until the holder expires unless it renews",
+    "waiting": "clients that wait for the lock, or to become the leader",
     "timeouts": "waiters that have left without the lock",
     "refusals": "try-locks that have found the lock busy, which is normal",
     "GAP ?": "the earlier past is unknown, or left out",

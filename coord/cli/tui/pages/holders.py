@@ -84,7 +84,7 @@ def _render_problems(
 ) -> RenderableType:
     columns: list[Column[Problem]] = [
         Column("subject", lambda problem: problem.subject, is_name=True),
-        Column("problem", lambda problem: Sentence(problem.text), width=width // 2),
+        Column("problem", lambda problem: Sentence(problem.text, keeps_end=False), width=width // 2),
     ]
     visible = problems if height is None else _choose_visible(problems, selected_id, height - FRAME_HEIGHT)
     selected = find_position([problem.id for problem in visible], selected_id)

@@ -113,8 +113,8 @@ def _render_table(
         columns,
         lines,
         _find_position(lines, selected_id),
-        row_style=_choose_style,
-        row_mark=lambda line: TROUBLE_MARK if _choose_style(line) else "",
+        row_style=partial(_choose_style, view),
+        row_mark=lambda line: TROUBLE_MARK if _choose_style(view, line) else "",
         has_headings=has_headings,
     )
 
@@ -204,17 +204,19 @@ def _render_bar(view: ClusterView, selected_id: str | None, line: Line) -> Rende
         return TimeBar(line.holder, "none", "none")
     if view.are_rows_old:
         return TimeBar(line.holder, LABEL, LABEL)
-    return TimeBar(line.holder, _choose_style(line) or BAR_STYLES.get(line.group, "none"), LABEL)
+    return TimeBar(line.holder, _choose_style(view, line) or BAR_STYLES.get(line.group, "none"), LABEL)
 
 
 def _format_waiters(line: Line) -> str:
     return f"{count(len(line.row.waiters)):>7}" if isinstance(line, Holding) and line.row.waiters else ""
 
 
-def _choose_style(line: Line) -> str:
-    """Return the style of a holder in trouble. A missed renewal does not concern the lock's other holders."""
+def _choose_style(view: ClusterView, line: Line) -> str:
+    """Return the style of a holder in trouble. A missed renewal or a long hold does not concern other holders."""
     if isinstance(line, Heading) or line.group is HolderGroup.LEASES:
         return ""
-    if Trouble.EXPIRING in line.row.trouble and line.holder is not None and is_running_low(line.holder):
+    if Trouble.EXPIRING in line.row.trouble and line.holder is not None and is_running_low(view, line.holder):
         return URGENT
-    return TROUBLE if line.row.trouble.keys() - {Trouble.EXPIRING} else ""
+    if line.holder is not None and line.holder.znode in line.row.stuck_znodes:
+        return TROUBLE
+    return TROUBLE if line.row.trouble.keys() - {Trouble.EXPIRING, Trouble.LONG_HOLD} else ""

@@ -12,7 +12,7 @@ from typing import Final
 INTERVAL_MS: Final = 10_000
 INTERVALS: Final = 6  # together one minute
 
-MIN_BAD_INTERVALS: Final = 3  # one burst can touch two intervals
+MIN_BAD_DISTANCE: Final = 2  # from the first bad interval to the last; one burst can touch two adjacent intervals
 MIN_TIMEOUTS: Final = 2  # in a bad interval; a single timeout is normal
 MIN_TIMEOUT_SHARE: Final = 0.1  # of the requests in a bad interval; a busy lock may have a few timeouts
 
@@ -99,7 +99,7 @@ class LockOverload:
                 continue
             recent = [interval for interval in record.intervals if interval.number > current - INTERVALS]
             bad = [interval for interval in recent if interval.is_bad]
-            if len(bad) >= MIN_BAD_INTERVALS:
+            if bad and bad[-1].number - bad[0].number >= MIN_BAD_DISTANCE:
                 timeouts = sum(interval.timeouts for interval in recent)
                 acquisitions = sum(interval.acquisitions for interval in recent)
                 yield lock, timeouts, acquisitions

@@ -85,7 +85,7 @@ def give_up(transaction: Transaction, contender: QueuedContender) -> Steps:
     tree = transaction.tree
     znode = tree.znodes[contender.path]
     outcome = GaveUp(_read_holder_name(transaction, contender.lock))
-    if znode.czxid == transaction.zxid:  # a failed try-lock leaves no trace in the state
+    if znode.czxid == transaction.zxid:  # a refused try-lock leaves no trace in the state
         tree.indexes.lock_statistics.count_refusal(contender, tree.indexes.quotas, znode.ctime_ms)
         yield from transaction.revert()
         return outcome
