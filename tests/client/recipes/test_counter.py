@@ -1,11 +1,13 @@
 """Tests of the counter: each addition counts once, with many clients and when replies are lost."""
 
+from contextlib import suppress
+
 import anyio
 import pytest
 
 import coord
 from coord_client import Counter
-from coord_protocol.errors import ExtensionUnavailable, InvalidRecord
+from coord_protocol.errors import ExtensionUnavailable, InvalidRecord, LockLost
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import InlineServer
 from tests.client.lost_answers import at_every_write
@@ -145,3 +147,20 @@ async def test_slow_addition_counts_for_the_successor_of_an_expired_counter() ->
 
         await anyio.sleep(1)
         assert await fast.value() == 11
+
+
+async def test_block_of_a_lost_lock_can_read_a_counter_that_expires_soon() -> None:
+    server = InlineServer()
+    values = []
+    async with client_of(server) as client:
+        counter = client.counter(PATH, ttl=5)
+        await counter.add(1)
+
+        with suppress(LockLost):
+            async with client.lock("/lock") as held:
+                with anyio.CancelScope(shield=True):
+                    server.remove(held.znode)
+                    await held.wait_lost()
+                    values.append(await counter.value())
+
+    assert values == [1]
