@@ -902,7 +902,7 @@ class Lease(Generic[H]):
     A new handle acts on the owner's current lease. After `acquire`, `renew` or `take_over`, the handle acts only on the
     lease with that fencing token, until its next `acquire`. A late call therefore cannot hit the owner's next lease.
 
-    Each request needs READ, CREATE and DELETE on the lock's znode, and READ and WRITE on the holder's znode below it."""
+    Each request needs READ, CREATE and DELETE on the lock's znode, and READ and WRITE on the holder's znode."""
 
     def acquire(self, ttl: float) -> int:
         """Wait for the lock, and hold it for a fixed time. If the owner already has the lease, renew it.
