@@ -41,7 +41,7 @@ def test_client_uses_no_private_name_of_another_library_and_no_call_stack() -> N
     trees = {path.relative_to(CLIENT): ast.parse(path.read_bytes()) for path in CLIENT.glob("coord_*/**/*.py")}
 
     own_modules = {part for module in trees for part in module.with_suffix("").parts}
-    grants = [tree for module, tree in trees.items() if module.stem in ("grant", "holding", "_item")]
+    grants = [tree for module, tree in trees.items() if module.stem in ("handle", "holding", "_item")]
     own_names = own_modules.union(*map(defined_names, grants))
 
     found = {

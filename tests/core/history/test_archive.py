@@ -180,8 +180,9 @@ def test_deletion_of_more_data_than_the_memory_holds_keeps_that_data() -> None:
 
 def test_end_of_an_ephemeral_znode_has_its_reason() -> None:
     world = small_world()
-    recorded = [reason for reason in DeletionReason if reason and reason is not DeletionReason.TIMED_OUT]
-    users = {reason: User(world) for reason in recorded}  # the client derives the remaining reason
+    derived_by_the_client = (DeletionReason.TIMED_OUT, DeletionReason.TAKEN_OVER)
+    recorded = [reason for reason in DeletionReason if reason and reason not in derived_by_the_client]
+    users = {reason: User(world) for reason in recorded}
     for reason, user in users.items():
         user.create(f"/{reason.name}", flags=CreateMode.EPHEMERAL)
     operator = User(world, is_operator=True)
