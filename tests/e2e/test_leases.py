@@ -183,8 +183,9 @@ def test_kazoo_waiter_gets_the_lock_when_a_lease_expires(coord_cluster: Cluster)
 
 @pytest.mark.needs("ci group")
 def test_reservation_service_asks_for_a_retry_in_an_outage(
-    coord_cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+    coord_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("COORD_SERVERS", coord_cluster.servers)
     monkeypatch.setenv("PYTHONPATH", str(EXAMPLES), prepend=os.pathsep)
     with reservation_service() as service:
