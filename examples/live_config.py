@@ -18,12 +18,20 @@ import anyio
 from coord_client import ConfigCache, connect
 
 PATH = "/config/beat"
+MAX_PAUSE = 60  # seconds; a corrected configuration takes effect only after the current pause
 
 
 @dataclass(frozen=True)
 class Settings:
     greeting: str = "hello"
     pause: float = 0.5
+
+    def __post_init__(self) -> None:
+        # An error here rejects the new configuration before the program uses it.
+        if not self.greeting.isprintable():
+            raise ValueError("greeting must be printable")
+        if not 0 < self.pause <= MAX_PAUSE:
+            raise ValueError(f"pause must be above 0 and at most {MAX_PAUSE} seconds")
 
 
 async def print_changes(config: ConfigCache[Settings]) -> None:
@@ -32,7 +40,7 @@ async def print_changes(config: ConfigCache[Settings]) -> None:
             freshness = "live" if state.is_live else "may be old"
             print("value", state.value, freshness, flush=True)
             if state.refused is not None:
-                print("refused", state.refused.data.decode(), repr(state.refused.error), flush=True)
+                print("refused", state.refused.data, repr(state.refused.error), flush=True)
 
 
 async def main(servers: str, new_config: str | None) -> None:

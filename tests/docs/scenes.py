@@ -115,6 +115,15 @@ SCENES: dict[str, dict[str, Scene]] = {
     },
     "coord/docs/guides/groups.md": {
         "/services/mail": Scene("async def serve_requests(): print(list(servers.values()))", prints="10.0.0.7"),
+        "read_valid": Scene(
+            after="""
+            await client.put("/services/ports/malformed", b"{", make_parents=True)
+            await client.put("/services/ports/valid", b"25")
+            async with client.replicated("/services/ports", int) as ports:
+                assert list(read_valid(ports)) == [25]
+            """,
+            prints="skipping malformed",
+        ),
         "ready.wait": Scene("""
             for number in 2, 3, 4:
                 await client.ensure_path(f"/runs/2026-12-30/ready/worker-{number}")
@@ -244,7 +253,7 @@ SCENES: dict[str, dict[str, Scene]] = {
     },
     "coord/docs/guides/command-line.md": {
         "/bakery/opens": Scene(after="coord rm -r --yes /bakery"),
-        "tee store.json": Scene("coord put --parents /store/timeout 30"),
+        "cat store.json": Scene("coord put --parents /store/timeout 30"),
         "--dry-run": Scene("sed -i s/30/45/ store.json"),
         "/staging/store": Scene(after="coord rm -r --yes /store /staging"),
     },

@@ -89,11 +89,12 @@ def watch(
     """Print a line for each change of a znode (time, type, path, zxid and data), or run COMMAND for each, until Ctrl-C.
 
     \b
-        coord watch /config --initial -- sh -c 'coord get /config > app.conf'
+        coord watch /config --initial -- sh -c 'cat > app.new && test -s app.new && mv app.new app.conf'
         coord watch /jobs --recursive
 
-    The znode does not have to exist. Without --recursive, the watch also reports the creation and deletion of its
-    children. No change is missed, even if the watch has to move to another server. Requires coord servers.
+    The znode does not have to exist. Without --recursive, COMMAND runs only for the znode itself, while printed lines
+    also show the creation and deletion of its children. No change is missed, even if the watch has to move to another
+    server. Requires coord servers.
 
     All lines of a transaction have the same zxid, and --max never stops in the middle of a transaction. To resume
     later, pass the last zxid to --after. After an interruption, pass that zxid minus 1, which repeats the last
@@ -103,8 +104,9 @@ def watch(
     is rejected by a different cluster, and after a restore.
 
     COMMAND runs once for each event, one run at a time. Its environment contains COORD_EVENT_TYPE, COORD_EVENT_PATH,
-    COORD_EVENT_ZXID and COORD_SERVERS. It gets the znode's new data on stdin, or nothing for a deletion. The watch
-    continues if COMMAND fails. Exits with 126 if COMMAND cannot be run, and with 127 if it does not exist.
+    COORD_EVENT_ZXID and COORD_SERVERS. It gets the znode's new data on stdin, or nothing if the znode does not exist.
+    If COMMAND fails, the watch continues with the next event. Exits with 126 if COMMAND cannot be run, and with 127 if
+    it does not exist.
     """
     if command and as_json:
         raise click.UsageError("give --json or a COMMAND, not both: with a COMMAND, events are not printed")
@@ -113,12 +115,21 @@ def watch(
             "give --initial or --after, not both: INITIAL has the present data, not the earlier data"
         )
     report: Report = partial(_run_command, cluster, command) if command else partial(_print_event, as_json=as_json)
+    # A command that installs its stdin would mistake a child's data for the znode's. A printed line names its znode.
+    skips_children = bool(command) and not recursive
 
     async def run(client: Client) -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(_report_states, client)
             await _follow(
-                client, path, report, after=after, recursive=recursive, initial=initial, min_events=max_events or inf
+                client,
+                path,
+                report,
+                after=after,
+                recursive=recursive,
+                skips_children=skips_children,
+                initial=initial,
+                min_events=max_events or inf,
             )
             nursery.cancel_scope.cancel()
 
@@ -132,6 +143,7 @@ async def _follow(
     *,
     after: int | Literal["now"],
     recursive: bool,
+    skips_children: bool,
     initial: bool,
     min_events: float,
 ) -> None:
@@ -161,9 +173,11 @@ async def _follow(
                 break
             zxid, events, time_ms = change_set
             for event_type, changed_path, data, stat in events:
+                if skips_children and changed_path != path:
+                    continue
                 znode = None if stat is None else Znode(data or b"", stat)
                 await report(_Event(event_type.name, changed_path, zxid, znode, lineage.position(zxid), time_ms))
-            events_left -= len(events)
+                events_left -= 1
 
 
 async def _report_states(client: Client) -> None:

@@ -352,6 +352,20 @@ def test_watch_after_a_zxid_shows_values(coord_address: str) -> None:
     assert "give --initial or --after, not both" in shell.coord(*watch, "--initial", "-n1").stderr
 
 
+def test_watch_runs_command_for_children_only_if_recursive(coord_address: str) -> None:
+    shell = Shell(coord_address)
+    shell.ask("put", "/config", "old")
+    zxid = shell.ask("get", "--stat", "/config", "--json").document["mzxid"]
+    shell.ask("put", "/config/draft", "child")
+    shell.ask("rm", "/config/draft")
+    shell.ask("put", "/config", "new")
+    options = ("--after", str(zxid), "--max", "1", "--", "cat")
+
+    assert shell.coord("watch", "/config", *options).text == "new"
+    assert Shell(f"{coord_address}/config").coord("watch", "/", *options).text == "new"
+    assert shell.coord("watch", "/config", "--recursive", *options).text == "child"
+
+
 def test_late_watch_prints_the_times_of_the_changes(coord_address: str) -> None:
     shell, path = Shell(coord_address), "/late"
     shell.ask("put", "--if-absent", path)
