@@ -5,8 +5,9 @@ them has. "Most up-to-date" is defined as in Raft's elections: the higher term o
 (Raft paper, section 5.4.1). All its entries are kept, including uncommitted ones: they cannot be told apart from
 committed entries, and keeping them does no harm.
 
-If a majority of the last configuration is present, no acknowledged write is missing. Otherwise the missing members may
-have committed entries that none of the present members has. All of this holds for the log only; see `Survivor.values`.
+If a majority of the last configuration is present, and no directory is older than its server's last run, no
+acknowledged write is missing. Otherwise the cluster may have committed entries that none of the directories has. All of
+this holds for the log only; see `Survivor.values`.
 """
 
 from collections.abc import Iterator, Sequence
@@ -108,7 +109,7 @@ class Losses:
     missing: tuple[MemberId, ...]
     """Members whose directory was not given, or that had lost data and not restored it yet."""
     is_complete: bool
-    """True if no acknowledged write is missing, because a majority of the members is present."""
+    """Whether a majority of the members is present. Writes can still be missing if a directory is an old copy."""
 
 
 def most_up_to_date(survivors: Sequence[Survivor]) -> Survivor:

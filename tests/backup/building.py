@@ -12,7 +12,8 @@ from coord.core.replica.disk_requests import BeginSnapshot, EndSnapshot, Snapsho
 from coord.core.state.log.origins import Origin
 from coord.core.state.machine import Machine, OnOutcome
 from coord.core.state.snapshots import freeze
-from coord.server.storage.files import RealFiles
+from coord.server.storage.bootstrap import RESERVED_NAME
+from coord.server.storage.files import LOCK_NAME, RealFiles
 from coord.server.storage.hash_chain import LogSummary
 from coord.server.storage.records import EMPTY_LOG_HASH, encode_batch
 from coord.server.storage.snapshot_format import END, END_DATA, HEAD, STATE, Head, encode_head, encode_piece
@@ -117,6 +118,11 @@ class OldCluster:
                 store.cut_log(saved.keeps_from.index)
         store.close()
         return directory
+
+
+def is_reserved(directory: Path) -> bool:
+    """Return whether a directory has the marker of an unfinished restore or migration, and no data."""
+    return {path.name for path in directory.iterdir()} == {LOCK_NAME, RESERVED_NAME}
 
 
 def new_member(member: int = 1, bootstrap_ms: int = BOOTSTRAP_MS, size: int = 3) -> NewMember:

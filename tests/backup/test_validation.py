@@ -24,7 +24,7 @@ from coord.core.state.subtrees.crdt.entries import Element, Entry, Highest, Sum,
 from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH, STATS
 from coord.server.storage.files import RealFiles
 from coord_protocol.policies import POLICY_PATH
-from tests.backup.building import OldCluster, new_member
+from tests.backup.building import OldCluster, is_reserved, new_member
 from tests.core.state import make
 from tests.core.state.invariants import check_invariants
 from tests.core.state.world import CONTAINER, EPHEMERAL
@@ -221,7 +221,7 @@ def test_contradictory_backup_is_refused(old_cluster: OldCluster, tmp_path: Path
         verify(backup)
     assert result.exit_code == 1
     assert result.stderr.startswith("Error: "), result.exception
-    assert not (tmp_path / "new").exists()
+    assert is_reserved(tmp_path / "new")
 
 
 def test_restore_drops_user_data_only_with_consent(old_cluster: OldCluster, tmp_path: Path) -> None:
@@ -231,7 +231,7 @@ def test_restore_drops_user_data_only_with_consent(old_cluster: OldCluster, tmp_
     assert refused.exit_code == 1
     assert "/app/\\x1b[2J: the znode, because a path has" in refused.stderr
     assert "--drop-invalid" in refused.stderr
-    assert not (tmp_path / "new").exists()
+    assert is_reserved(tmp_path / "new")
 
     done = run_restore(backup, "--drop-invalid", "--members", "1=a:1,2=b:1")
     assert done.exit_code == 0

@@ -5,7 +5,7 @@ import secrets
 import shlex
 import time
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from functools import wraps
@@ -15,7 +15,7 @@ from typing import Any, Final, TypeVar
 import click
 
 from coord.backup.bootstrap import LogEnd, NewMember, bootstrap_member, load
-from coord.backup.errors import BootstrapError
+from coord.backup.errors import DATA_ERRORS, BootstrapError
 from coord.backup.survivors import Survivor
 from coord.backup.validation import DroppedItem, validate
 from coord.cli.common.cluster import json_option
@@ -33,6 +33,7 @@ from coord.server.configuration.loading import parse_members
 from coord.server.configuration.settings import ConfigError
 from coord.server.storage.bootstrap import reserve_directory
 from coord.server.storage.files import RealFiles, StoppedFiles
+from coord.server.storage.identity import IDENTITY_NAME
 from coord_protocol.address import Address
 from coord_protocol.printable import printable
 
@@ -86,14 +87,9 @@ class BootstrapPlan:
     folder: Path | None = None
     """The `coord init` folder whose list of hosts names the members; None without --folder."""
 
-    def check_and_reserve(self, machine: Machine) -> None:
-        """Raise the errors that `create_member` would raise for invalid znodes or for an unusable directory.
-
-        This modifies `machine`, and reserves the directory: no server starts in it until `create_member` has succeeded.
-        """
+    def check(self, machine: Machine) -> None:
+        """Raise the errors that `create_member` would raise for invalid znodes. This modifies `machine`."""
         self._refuse_data_loss(validate(machine))
-        with closing(RealFiles(str(self.data))) as files:
-            reserve_directory(files)
 
     def create_member(
         self, machine: Machine, saved: LogEnd, command_line: Sequence[str], *, verifies: bool = True
@@ -247,6 +243,41 @@ def policy_warnings(machine: Machine) -> list[str]:
         f"warning: {printable(path)} is a CRDT subtree, and the new cluster lacks writes that were still unmerged"
         for path in sorted(policies.types)
     ]
+
+
+class BootstrapCommand(click.Command):
+    """A command with `bootstrap_options` that reserves its data directory even if its arguments are invalid.
+
+    A service manager starts the server however the command has failed, and the server must not find an empty directory.
+    """
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if not ctx.resilient_parsing and set(args).isdisjoint(ctx.help_option_names):
+            with suppress(*DATA_ERRORS):  # the command reserves the directory again, and then reports the error
+                self._reserve_target(args)
+        return super().parse_args(ctx, args)
+
+    def _reserve_target(self, args: Sequence[str]) -> None:
+        # Parse each option alone, because an option that lacks its value would consume the next option's name.
+        values: dict[str, Any] = {}
+        for option in self.params:
+            if option.name not in ("data", "folder", "member"):
+                continue
+            parser = click.Command(self.name, params=[option])
+            parsed = parser.make_context(self.name, list(args), resilient_parsing=True, ignore_unknown_options=True)
+            values |= parsed.params
+
+        data = values["data"]
+        if data is None:
+            if values["folder"] is None:
+                return
+            data = _default_data(values["folder"], values["member"])
+            if not data.parent.is_dir():
+                return  # a mistyped --folder or --id must not create a member's folder
+
+        is_inside_data_directory = any((parent / IDENTITY_NAME).exists() for parent in data.resolve().parents)
+        if not is_inside_data_directory:
+            reserve_directory(data)
 
 
 def bootstrap_options(command: Callable[..., T]) -> Callable[..., T]:

@@ -44,6 +44,12 @@ def report_losses(survivors: Sequence[Survivor], best: Survivor, machine: Machin
     else:
         conclusion = _conclude_for_cluster(has_majority=lost.is_complete, may_have_unmerged_writes=bool(warnings))
     click.echo(conclusion, err=True)
+    if lost.is_complete:
+        click.echo(
+            "Acknowledged writes after the last entry are lost if a directory is an old copy or was rolled back,"
+            " which this command cannot tell. Check the time of that entry.",
+            err=True,
+        )
 
 
 def _conclude_for_single_server(*, is_intact: bool) -> str:
@@ -64,8 +70,8 @@ def _conclude_for_cluster(*, has_majority: bool, may_have_unmerged_writes: bool)
             "If it does, the new cluster is a separate copy."
         )
     return (
-        "These directories are a majority, so nothing that was acknowledged is missing. The old cluster "
-        "could also continue with these members. If it does, the new cluster is a separate copy."
+        "These directories are a majority, so the old cluster could also continue with these members. "
+        "If it does, the new cluster is a separate copy."
     )
 
 

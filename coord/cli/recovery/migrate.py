@@ -18,10 +18,9 @@ from coord.backup.zookeeper_import.running import find_running_signs
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.formatting import quantity
 from coord.cli.common.progress import progress_bar
-from coord.cli.recovery.bootstrap import BootstrapPlan, bootstrap_options
+from coord.cli.recovery.bootstrap import BootstrapCommand, BootstrapPlan, bootstrap_options
 from coord.core.state.machine import Machine
-from coord.server.storage.bootstrap import require_empty
-from coord.server.storage.files import StoppedFiles
+from coord.server.storage.bootstrap import reserve_directory
 from coord_protocol.address import Address
 from coord_protocol.printable import printable
 
@@ -34,7 +33,7 @@ READ_ATTEMPTS: Final = 3
 _DIRECTORY: Final = click.Path(exists=True, file_okay=False, path_type=Path)
 
 
-@click.command()
+@click.command(cls=BootstrapCommand)
 @click.argument("data_dirs", metavar="DATADIR…", nargs=-1, required=True, type=_DIRECTORY)
 @click.option(
     "--log-dir", "log_dirs", type=_DIRECTORY, multiple=True,
@@ -70,7 +69,8 @@ def migrate(
     snapshot or an unfinished last transaction, and it prints a warning.
 
     Exits with 1 if ZooKeeper is still running, if --data is not empty, or if anything else is damaged or missing. The
-    message says where the damage is.
+    message says where the damage is. After a failure, `coord serve` refuses the new directory until the command has
+    succeeded.
     """
     _check_usage(plan, data_dirs, log_dirs, prepare_until)
     command_line = ["coord", "admin", "migrate", *map(str, data_dirs)]
@@ -80,7 +80,7 @@ def migrate(
 
     ensemble = Ensemble(list(zip_longest(data_dirs, log_dirs)))
     with errors_as_exit_codes(*DATA_ERRORS):
-        require_empty(StoppedFiles(str(plan.data)))
+        reserve_directory(plan.data)
         with progress_bar("loading"):
             _read_with_retries(ensemble)
         if len(ensemble.peers) > 1 and len(plan.new.members) == 1:
@@ -176,9 +176,9 @@ def _prepare(plan: BootstrapPlan, ensemble: Ensemble, stop_file: Path) -> None:
 
 
 def _check_conversion(plan: BootstrapPlan, found: LoadedTree) -> None:
-    """Do a trial conversion to raise its errors early, and reserve the new directory. The result is discarded."""
+    """Do a trial conversion to raise its errors early. The result is discarded."""
     machine, _ = convert(found.tree, found.zxid, b"")
-    plan.check_and_reserve(machine)
+    plan.check(machine)
 
 
 def _finish(plan: BootstrapPlan, ensemble: Ensemble, command_line: Sequence[str], *, verifies: bool) -> None:

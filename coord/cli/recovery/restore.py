@@ -13,15 +13,15 @@ from coord.backup.survivors import Survivor, most_up_to_date, salvage
 from coord.cli.common.confirmation import require_terminal_or_yes, yes_option
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.progress import progress_bar
-from coord.cli.recovery.bootstrap import BootstrapPlan, bootstrap_options, policy_warnings
+from coord.cli.recovery.bootstrap import BootstrapCommand, BootstrapPlan, bootstrap_options, policy_warnings
 from coord.cli.recovery.losses import report_losses
 from coord.core.state.machine import Machine
-from coord.server.storage.bootstrap import require_empty
+from coord.server.storage.bootstrap import reserve_directory
 from coord.server.storage.errors import DamagedDirectory
 from coord.server.storage.files import StoppedFiles
 
 
-@click.command()
+@click.command(cls=BootstrapCommand)
 @click.argument("sources", metavar="BACKUP|DIRECTORY…", nargs=-1, required=True, type=click.Path(path_type=Path))
 @yes_option
 @bootstrap_options
@@ -31,9 +31,9 @@ def restore(plan: BootstrapPlan, *, sources: tuple[Path, ...], yes: bool) -> Non
     BACKUP is a file written by `coord backup`.
 
     Restore from directories for disaster recovery after permanent quorum loss, to turn a single server into a cluster
-    or back, or to run a copy of a cluster at other addresses. List all remaining directories, or copies of them; their
-    servers must be stopped. The command uses the most up-to-date directory and changes none of them. It reports what
-    may be lost, and asks for confirmation.
+    or back, or to run a copy of a cluster at other addresses. List all remaining directories, or copies made after
+    their servers last ran; the servers must be stopped. The command uses the most up-to-date directory and changes none
+    of them. It reports what may be lost, and asks for confirmation.
 
     A damaged directory is read up to the damage, which lets you recover a single server that has no newer backup. A
     damaged member of a working cluster needs no restore, because it repairs itself when it starts.
@@ -47,6 +47,8 @@ def restore(plan: BootstrapPlan, *, sources: tuple[Path, ...], yes: bool) -> Non
     voter.
 
     Do not start any member on an empty directory: that member would not know this cluster, and might bootstrap another.
+    If the command fails or is killed, `coord serve` therefore refuses the new directory until a restore has succeeded.
+    A directory that already has data stays unchanged.
 
     The result is a new cluster, even if the old one is still running, and each cluster refuses the other's servers and
     sessions. All sessions and leases end, and their znodes are deleted. Zxids, lease ids and fencing tokens continue
@@ -68,7 +70,7 @@ def restore(plan: BootstrapPlan, *, sources: tuple[Path, ...], yes: bool) -> Non
         require_terminal_or_yes(yes)
 
     with errors_as_exit_codes(*DATA_ERRORS), ExitStack() as stack:
-        require_empty(StoppedFiles(str(plan.data)))
+        reserve_directory(plan.data)
         survivors = [_open_directory(directory, stack) for directory in directories]
         saved = most_up_to_date(survivors) if survivors else Backup(sources[0])
         with progress_bar("loading"):

@@ -1,15 +1,19 @@
 """Creates the data directory of a member whose cluster starts from a saved state: a snapshot, and a log that begins
 after it."""
 
+import shutil
 from collections.abc import Iterable
+from contextlib import closing
+from pathlib import Path
 
 from coord.core.raft.ready import NO_TOKEN, Persist
 from coord.core.raft.types import HardState, LogId
 from coord.core.replica.disk_requests import EndSnapshot, WritePiece
 from coord.server.storage.errors import DirectoryNotEmpty, DiskFailed
-from coord.server.storage.files import LOCK_NAME, Files, ReadableFiles
+from coord.server.storage.files import LOCK_NAME, Files, ReadableFiles, RealFiles, StoppedFiles
 from coord.server.storage.hash_chain import LogSummary
-from coord.server.storage.identity import Identity, write_identity
+from coord.server.storage.identity import IDENTITY_NAME, Identity, read_identity, write_identity
+from coord.server.storage.records import SEGMENT_NAME
 from coord.server.storage.recovery import Recovered
 from coord.server.storage.snapshot_files import SNAPSHOTS_NAME, SnapshotFiles
 from coord.server.storage.wal import SEGMENT_BYTES, Wal
@@ -18,17 +22,43 @@ RESERVED_NAME = "unfinished-import"
 """Empty file that keeps servers out of a directory until `bootstrap_directory` has finished."""
 
 
-def reserve_directory(files: Files) -> None:
-    """Create a directory for a later `bootstrap_directory`. Raises `DirectoryNotEmpty` and `OSError`."""
-    files.lock()
-    require_empty(files)
-    files.create(RESERVED_NAME, 0)
-    files.sync_directory()
+def reserve_directory(directory: Path) -> None:
+    """Keep servers out of a new directory until `bootstrap_directory` has filled it, and delete what an interrupted
+    `bootstrap_directory` has written. Raises `StorageError` and `OSError`.
+
+    A directory with any other content is refused, and stays unchanged.
+    """
+    _find_leftovers(StoppedFiles(str(directory)))  # refuses before `lock` creates a file
+    with closing(RealFiles(str(directory))) as files:
+        files.lock()
+        for name in _find_leftovers(files):
+            if name == SNAPSHOTS_NAME:
+                shutil.rmtree(directory / name)
+            else:
+                files.remove(name)
+        files.create(RESERVED_NAME, 0)
+        files.sync_directory()
 
 
-def require_empty(files: ReadableFiles) -> None:
-    """Raise `DirectoryNotEmpty` if the directory contains files."""
-    if set(files.names()) - {LOCK_NAME, RESERVED_NAME}:
+def _find_leftovers(files: ReadableFiles) -> list[str]:
+    """Return the files of an interrupted `bootstrap_directory`. Raises `DirectoryNotEmpty` if there are other files."""
+    names = files.names()
+    leftovers = []
+    if RESERVED_NAME in names:
+        # The operator may have moved a server's files back into the reserved directory. Their identity has a birth.
+        identity = read_identity(files)
+        if identity is None:
+            leftovers = [name for name in names if name == f"{IDENTITY_NAME}.tmp"]
+        elif not identity.birth:
+            leftovers = [name for name in names if name == SNAPSHOTS_NAME or SEGMENT_NAME.fullmatch(name)]
+            leftovers.append(IDENTITY_NAME)  # deleted last, because it identifies the other files as leftovers
+    _require_empty(files, leftovers)
+    return leftovers
+
+
+def _require_empty(files: ReadableFiles, ignored: Iterable[str] = ()) -> None:
+    """Raise `DirectoryNotEmpty` if the directory contains files other than `ignored`."""
+    if set(files.names()) - {LOCK_NAME, RESERVED_NAME, *ignored}:
         raise DirectoryNotEmpty(files.directory)
 
 
@@ -49,7 +79,7 @@ def bootstrap_directory(
     """
     try:
         files.lock()
-        require_empty(files)
+        _require_empty(files)
         write_identity(files, identity, is_unused=True)
 
         snapshots = SnapshotFiles(files.subdirectory(SNAPSHOTS_NAME), identity.cluster)

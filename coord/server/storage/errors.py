@@ -5,7 +5,7 @@
     ├── ForeignDirectory    the directory belongs to another member or cluster
     │   └── ForeignMember   another member; names that member
     ├── DirectoryNotEmpty   a new directory was requested, but the path is not empty
-    ├── UnfinishedImport    a migration has reserved the directory, and has not finished
+    ├── UnfinishedImport    a restore or migration has reserved the directory, and has not finished
     ├── NewerFormat         written by a newer release
     ├── DamagedDirectory    acknowledged data is damaged or missing; a member of a cluster repairs it (`repair`)
     │   ├── CorruptIdentity the identity file
@@ -57,19 +57,17 @@ class DirectoryNotEmpty(StorageError):
     """A new data directory was requested at a path that contains files."""
 
     def __init__(self, directory: str) -> None:
-        super().__init__(
-            f"{directory} is not empty, and nothing in it is overwritten: name a new directory. Empty this directory"
-            " only if an interrupted run of the same command has filled it"
-        )
+        super().__init__(f"{directory} is not empty, and nothing in it is overwritten: name a new directory")
 
 
 class UnfinishedImport(StorageError):
-    """A migration has reserved the directory. An empty server would grant the locks that ZooKeeper's sessions hold."""
+    """A restore or migration has reserved the directory. An empty server would grant locks that are still held, with
+    fencing tokens that were already used."""
 
     def __init__(self, directory: str) -> None:
         super().__init__(
-            f"the migration into {directory} has failed or still runs: wait for it, or delete the directory and run"
-            " `coord admin migrate` again"
+            f"the restore or migration into {directory} has failed or still runs: wait for it, or run `coord restore`"
+            " or `coord admin migrate` again; to abandon it, move the directory aside"
         )
 
 

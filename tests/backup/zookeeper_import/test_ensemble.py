@@ -2,7 +2,8 @@
 
 import os
 import socket
-from concurrent.futures import ThreadPoolExecutor
+import subprocess
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -38,6 +39,22 @@ def server(parent: Path, number: int, last: int, epoch: int = 1, port: int = 1) 
 
 def run_import(data: Path, *arguments: str | Path) -> Ended:
     return Shell("127.0.0.1:1").ask("admin", "migrate", *map(str, arguments), "--data", str(data), "--json")
+
+
+def run_prepared_import(data: Path, directories: list[Path], before_stop: Callable[[], object]) -> Ended:
+    """Run an import with --prepare-until, and call `before_stop` while the import waits."""
+    stopped = data.with_name("stopped")
+    log = data.with_name("stderr")
+    arguments = map(str, ["admin", "migrate", *directories, "--data", data, "--json", "--prepare-until", stopped])
+    shell = Shell("127.0.0.1:1")
+    with log.open("w") as stderr, shell.start(*arguments, stdout=subprocess.PIPE, stderr=stderr) as process:
+        try:
+            wait_until(lambda: "prepared up to" in log.read_text())
+            before_stop()
+        finally:
+            stopped.touch()
+        stdout, _ = process.communicate()
+    return Ended(process.returncode, stdout, log.read_text())
 
 
 def error_of(done: Ended) -> str:
@@ -158,22 +175,15 @@ def test_snapshot_from_the_leader_replaces_the_prepared_tree(tmp_path: Path) -> 
     assert "/sent" in ensemble.newest.found.tree.znodes
 
 
+@pytest.mark.ci
 def test_prepared_import_has_the_writes_until_the_stop(tmp_path: Path) -> None:
     directories = [server(tmp_path, number, last=1) for number in (1, 2)]
-    stopped = tmp_path / "stopped"
-    with ThreadPoolExecutor() as pool:
-        prepared = pool.submit(run_import, tmp_path / "a", *directories, "--prepare-until", stopped)
-        try:
-            wait_until((tmp_path / "a").exists)
-            server(tmp_path, 1, last=3)
-            assert not prepared.done()
-        finally:
-            stopped.touch()
-    first = prepared.result().document
+    prepared = run_prepared_import(tmp_path / "a", directories, lambda: server(tmp_path, 1, last=3))
+    first = prepared.document
 
     plain = run_import(tmp_path / "b", *directories, "--bootstrap-time", first["bootstrap_time"])
 
-    assert "up to ZooKeeper's zxid 0x100000003" in prepared.result().stderr
+    assert "up to ZooKeeper's zxid 0x100000003" in prepared.stderr
     assert first["cluster"] == plain.document["cluster"]
 
 
@@ -215,15 +225,9 @@ def test_directory_that_holds_the_source_is_refused_untouched(tmp_path: Path) ->
 def test_no_server_starts_in_a_prepared_directory_until_an_import_has_succeeded(tmp_path: Path) -> None:
     """An empty server would tell the clients that their sessions have expired, and grant their locks again."""
     directories = [server(tmp_path, number, last=1) for number in (1, 2)]
-    data, stopped = tmp_path / "new", tmp_path / "stopped"
-    with ThreadPoolExecutor() as pool:
-        prepared = pool.submit(run_import, data, *directories, "--prepare-until", stopped)
-        try:
-            wait_until(data.exists)
-            (directories[1] / "myid").unlink()
-        finally:
-            stopped.touch()
-    assert "other servers" in error_of(prepared.result())
+    data = tmp_path / "new"
+    prepared = run_prepared_import(data, directories, (directories[1] / "myid").unlink)
+    assert "other servers" in error_of(prepared)
 
     with pytest.raises(UnfinishedImport):
         Store.open(RealFiles(str(data)), MemberId(1), repairs=True)

@@ -13,6 +13,7 @@ from coord.backup.zookeeper_import.files import ServerFiles
 from coord.testing.local.cluster import LocalCluster
 from coord.testing.local.ports import LOOPBACK, free_ports
 from coord_client import connect
+from tests.backup.building import is_reserved
 from tests.backup.zookeeper_import.damage import damaged, is_refused
 from tests.backup.zookeeper_import.keeper import Tree, client_of, tree_of, write_everything, zookeeper
 from tests.cli.commands import Ended, Shell
@@ -213,7 +214,7 @@ def test_gzip_snapshots_are_read_and_snappy_ones_refused(compressed: tuple[str, 
     else:
         assert done.code == 1
         assert "snapshot.compression.method=gz" in done.stderr
-        assert not (tmp_path / "data").exists()
+        assert is_reserved(tmp_path / "data")
 
 
 def test_damaged_byte_is_refused_or_has_no_effect(left: Left, tmp_path: Path) -> None:

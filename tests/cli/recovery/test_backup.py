@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.backup.building import OldCluster
+from tests.backup.building import OldCluster, is_reserved
 from tests.cli.commands import Shell
 
 pytestmark = pytest.mark.e2e
@@ -58,7 +58,7 @@ def test_damaged_backup_is_refused_with_file_and_offset(backup: Path, tmp_path: 
         ended = shell.ask(*command)
         assert ended.code == 1
         assert f"{backup}, offset" in ended.text + ended.stderr
-    assert not (tmp_path / "new").exists()
+    assert is_reserved(tmp_path / "new")
 
 
 @pytest.mark.parametrize(
@@ -132,7 +132,7 @@ def test_invalid_restore_options_fail(backup: Path, tmp_path: Path, options: tup
 
     assert ended.code == 2
     assert complaint in ended.stderr
-    assert not (tmp_path / "new").exists()
+    assert is_reserved(tmp_path / "new")
 
 
 def test_rebuild_refuses_its_source_as_the_new_directory(old_cluster: OldCluster, tmp_path: Path) -> None:
@@ -159,7 +159,7 @@ def test_recover_reports_possible_losses_and_asks(old_cluster: OldCluster, tmp_p
         terminal.until_shown("Create a new cluster from it?")
         terminal.type("n\n")
         assert terminal.wait() == 1
-    assert not (tmp_path / "new").exists()
+    assert is_reserved(tmp_path / "new")
     done = shell.ask(*command, "--yes", "--json")
     assert done.code == 0
     assert done.document["member"] == 1
@@ -172,7 +172,8 @@ def test_recover_reports_that_majority_is_present(old_cluster: OldCluster, tmp_p
     done = Shell("127.0.0.1:1").ask("restore", *left, "--data", str(tmp_path / "new"), "--yes")
 
     assert f"{left[1]} is the most up-to-date" in done.stderr
-    assert "nothing that was acknowledged is missing" in done.stderr
+    assert "These directories are a majority" in done.stderr
+    assert "lost if a directory is an old copy" in done.stderr
 
 
 @pytest.mark.ci

@@ -68,7 +68,6 @@ def test_new_cluster_counts_each_addition_once_and_keeps_chain_data(kind: str, t
     for ended in (saved, done):
         assert "/flags" not in ended.stderr
         assert "/visits is a CRDT subtree" in ended.stderr
-    assert "nothing that was acknowledged is missing" not in done.stderr
     assert "has unmerged writes" not in done.stderr
 
 

@@ -13,7 +13,7 @@ from click.testing import CliRunner, Result
 from coord.backup.bootstrap import load
 from coord.backup.survivors import losses, salvage
 from coord.cli import main
-from tests.backup.building import OldCluster
+from tests.backup.building import OldCluster, is_reserved
 from tests.cli.commands import Shell, obeying_permissions
 
 
@@ -78,7 +78,7 @@ def test_directory_without_intact_data_is_refused(damaged: Path) -> None:
 
     assert result.exit_code == 1
     assert f"Error: {damaged}" in result.stderr
-    assert not damaged.with_name("new").exists()
+    assert is_reserved(damaged.with_name("new"))
 
 
 @pytest.mark.ci
@@ -153,7 +153,7 @@ def test_damaged_directory_is_locked_until_the_operator_answers(damaged: Path) -
         terminal.type("n\n")
         assert terminal.wait() == 1
 
-    assert not new.exists()
+    assert is_reserved(new)
 
 
 @pytest.mark.ci

@@ -110,9 +110,8 @@ def test_new_volume_counts_as_empty(tmp_path: Path) -> None:
     for name in entries:
         (tmp_path / name).mkdir(mode=0)
 
-    with closing(RealFiles(str(tmp_path))) as files:
-        reserve_directory(files)
-        files.remove(RESERVED_NAME)
+    reserve_directory(tmp_path)
+    (tmp_path / RESERVED_NAME).unlink()
 
     assert integrity_of(tmp_path) is Integrity.INTACT
     assert entries <= set(os.listdir(tmp_path))
