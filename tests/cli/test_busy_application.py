@@ -86,6 +86,8 @@ async def test_guide_undoes_a_deletion_under_running_workers(coord_address: str,
 
         environment = shell_environment() | {"COORD_SERVERS": coord_address}
         await trio.run_process(["bash", "-eo", "pipefail", "-c", script], env=environment, cwd=tmp_path)
+        repeated = await trio.run_process(["bash", "-c", script], env=environment, cwd=tmp_path, check=False)
+        assert repeated.returncode != 0, "a second import would duplicate the items"
 
         assert (await client.get("/shop/config/timeout")).data == b"30"
         assert await visits.value() > 10_000
