@@ -170,6 +170,7 @@ def _split_words(line: str) -> list[str]:
         words = shlex.split(line)
     except ValueError as error:
         raise Failure(f"{str(error).lower()}: a command must end on its line", ExitCode.USAGE) from None
-    if "-" in words or "--file=-" in words:
+    names_stdin = "-" in words or "--file=-" in words
+    if names_stdin and words[0] != "watch":  # the program that `watch` runs has its own stdin
         raise Failure("commands in the shell cannot read stdin; give a value, or --file FILE", ExitCode.USAGE)
     return words

@@ -51,6 +51,44 @@ class TakesNegativeValue(click.Command):
         return [*other_words, "--", *numbers, *args[separator_index + 1 :]]
 
 
+class RunsProgram(click.Command):
+    """A command whose last argument, `command`, is the command line of another program.
+
+    Without `--`, click would take options such as `-h` out of that command line. Such a line is refused, because
+    passing the options on would be a guess too: a `--servers` that was meant for coord selects the lock's cluster.
+    """
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if not ctx.resilient_parsing:
+            self._check_program(ctx, args)
+        return super().parse_args(ctx, args)
+
+    def _check_program(self, ctx: click.Context, args: list[str]) -> None:
+        """Raise `click.UsageError` unless the program gets all the words that follow its name."""
+        for start in range(len(args)):
+            if self._parse_program(ctx, args[: start + 1]):
+                break
+        else:
+            return
+
+        loses_words = self._parse_program(ctx, args) != args[start:]
+        # In `coord lock $UNSET pg_dump -h db1`, the program seems to be `db1`, and the help would exit with 0.
+        has_stray_help = "-h" in args and "--" not in args
+        if loses_words or has_stray_help:
+            ctx.fail("cannot tell coord's options from COMMAND's: put -- before COMMAND, and coord's options before --")
+        if not args[start]:
+            ctx.fail("the name of COMMAND is empty")
+
+    def _parse_program(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Return the words that click leaves for the program, or none if `args` are invalid. Runs no callbacks."""
+        try:
+            values, _, _ = self.make_parser(ctx).parse_args(list(args))
+        except click.UsageError:
+            return []
+        words = values["command"]
+        return list(words) if isinstance(words, tuple) else []
+
+
 class Duration(click.FloatRange):
     """Seconds in a range. The user may write them with units, such as `500ms`."""
 

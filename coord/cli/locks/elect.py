@@ -9,7 +9,7 @@ import click
 import trio
 
 from coord.cli.common.exit_codes import ExitCode, errors_as_exit_codes
-from coord.cli.common.parameters import Duration
+from coord.cli.common.parameters import Duration, RunsProgram
 from coord.cli.common.signals import on_signals
 from coord.cli.common.znode_paths import path_argument
 from coord.cli.locks.guarded_command import CommandEnded, GuardedCommand
@@ -19,10 +19,11 @@ from coord_protocol.errors import ClientClosed, ConnectionLost, LockLost, Sessio
 
 MAX_RESTART_DELAY: Final = 60.0  # seconds; the longest delay before a failing command is restarted
 STABLE_RUN_SECONDS: Final = 60.0  # seconds after which a run counts as a success and resets the restart delay
-RETRY_DELAY: Final = 1.0  # seconds before the next attempt after a lost session or connection
+MAX_QUICK_EXITS: Final = 3  # shorter runs in a row after which the leader resigns; one crash is not worth a failover
+RETRY_DELAY: Final = 1.0  # seconds; the shortest pause after a lost session, a lost connection or a resignation
 
 
-@click.command()
+@click.command(cls=RunsProgram)
 @path_argument
 @click.option(
     "--restart-delay", type=Duration(min=0), default=1.0, show_default=True,
@@ -41,6 +42,10 @@ def elect(options: LockOptions, *, path: str, restart_delay: float, once: bool, 
     command is stopped before another candidate can be elected, as `coord lock --help` describes. The process then
     becomes a candidate again, and keeps trying until it reaches the servers. Events are printed on stderr.
 
+    The leader resigns if three runs in a row each end within 60 s, whatever their exit codes. It resigns at once if the
+    command cannot be started (exit code 126 or 127). It becomes a candidate again after the restart delay, but at least
+    1 s, so a lone candidate keeps retrying.
+
     The command's environment contains COORD_LOCK_TOKEN, a fencing token that increases with each leader, as well as
     COORD_LOCK_PATH, COORD_LOCK_ZNODE and COORD_SERVERS. Its stdin is empty, unless stdin is a terminal.
 
@@ -55,13 +60,40 @@ def elect(options: LockOptions, *, path: str, restart_delay: float, once: bool, 
     raise SystemExit(code)
 
 
+class RestartBackoff:
+    """The recent failures of the command on this machine.
+
+    Only a long run resets them, not a new election, so a broken machine never leads during its longer delays.
+    """
+
+    def __init__(self, first_delay: float) -> None:
+        self._first_delay = first_delay
+        self._quick_exits = 0
+        self.delay = first_delay
+        """Seconds to wait before the next run."""
+
+    @property
+    def keeps_failing(self) -> bool:
+        return self._quick_exits >= MAX_QUICK_EXITS
+
+    def record_run(self, seconds: float) -> None:
+        """Record that the command has ended after `seconds`."""
+        if seconds >= STABLE_RUN_SECONDS:
+            self._quick_exits = 0
+            self.delay = self._first_delay
+            return
+        if self._quick_exits > 0:
+            self.delay = min(self.delay * 2, MAX_RESTART_DELAY)
+        self._quick_exits += 1
+
+
 class ElectionCandidate:
     """The candidate of `coord elect`. It runs until it gets a signal or, with --once, until the command exits."""
 
     def __init__(self, options: LockOptions, path: str, restart_delay: float, once: bool) -> None:
         self._options = options
         self._path = path
-        self._restart_delay = restart_delay
+        self._backoff = RestartBackoff(restart_delay)
         self._once = once
         self._is_ending = False
         self._session_scope = trio.CancelScope()
@@ -87,8 +119,12 @@ class ElectionCandidate:
                     try:
                         async with self._options.connect() as client:
                             ended = await self._lead(client, guarded)
-                            if ended is not None:
+                            if ended is not None and self._once:
                                 return ended.exit_code
+                        if ended is not None:
+                            delay = max(self._backoff.delay, RETRY_DELAY)
+                            self._log(f"the command ended with {ended.exit_code}; resigned, rejoining in {delay:g} s")
+                            await trio.sleep(delay)
                     except (ConnectionLost, SessionExpired, ClientClosed) as error:
                         self._log(str(error))
                         await trio.sleep(RETRY_DELAY)
@@ -97,7 +133,8 @@ class ElectionCandidate:
     async def _lead(self, client: Client, guarded: GuardedCommand) -> CommandEnded | None:
         """Wait for leadership, and run the command for as long as the leadership lasts.
 
-        With --once, returns how the command ended. Returns None if the leadership was lost or a signal has ended it.
+        Returns how the command ended if the leader resigns for that reason. Returns None if the leadership was lost or
+        a signal has ended it.
         """
         kill_after = self._options.kill_after(client.session.timeout)
         margin = self._options.margin(client.session.timeout)
@@ -119,25 +156,25 @@ class ElectionCandidate:
         kill_after: float,
         margin: float,
     ) -> CommandEnded | None:
-        """Run the command, and restart it whenever it ends. Returns the same as `_lead`."""
-        delay = self._restart_delay
+        """Run the command, and restart it unless it keeps failing. Returns the same as `_lead`."""
         while True:
             started_at = trio.current_time()
-            ended = await guarded.run(environment, remaining, kill_after=kill_after, margin=margin)
+            try:
+                ended = await guarded.run(environment, remaining, kill_after=kill_after, margin=margin)
+            finally:  # a long run also resets the backoff if it ends with the loss of the leadership
+                self._backoff.record_run(trio.current_time() - started_at)
             if ended.was_lock_expiring:
                 self._log("the session could not be confirmed in time; the command was stopped")
                 return None
             if self._is_ending:
                 return None
-            if self._once:
+            cannot_start = ended.exit_code in (ExitCode.CANNOT_RUN, ExitCode.NOT_FOUND)
+            if self._once or cannot_start or self._backoff.keeps_failing:
                 return ended
 
-            # Restart with exponential backoff, which a long run resets.
-            if trio.current_time() - started_at >= STABLE_RUN_SECONDS:
-                delay = self._restart_delay
+            delay = self._backoff.delay
             self._log(f"the command ended with {ended.exit_code}; it starts again in {delay:g} s")
             await trio.sleep(delay)
-            delay = min(delay * 2, MAX_RESTART_DELAY)
 
     def _log(self, text: str) -> None:
         click.echo(f"{datetime.now():%H:%M:%S} {self._path}: {text}", err=True)

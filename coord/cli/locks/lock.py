@@ -9,10 +9,12 @@ import trio
 
 from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
 from coord.cli.common.lock_options import Layout, check_layout, layout_option, shared_option, wait_timeout_option
+from coord.cli.common.parameters import RunsProgram
 from coord.cli.common.signals import on_signals
 from coord.cli.common.znode_paths import path_argument
 from coord.cli.locks.guarded_command import GuardedCommand
 from coord.cli.locks.options import ENDING_SIGNALS, FORWARDED_SIGNALS, LockOptions, command_argument, lock_options
+from coord.cli.locks.runnable import require_runnable
 from coord_client import Client, Held
 from coord_protocol.errors import LockLost, WaitTimeout
 
@@ -20,7 +22,7 @@ Acquire = Callable[[Client], AbstractAsyncContextManager[Held | None]]
 """Function that returns the scope of a lock. The scope yields None if the command is to be skipped."""
 
 
-@click.command()
+@click.command(cls=RunsProgram)
 @path_argument
 @shared_option
 @wait_timeout_option
@@ -70,6 +72,8 @@ def lock(
     126 if the command cannot be run, and 127 if it does not exist.
     """
     check_layout(layout, shared=shared)
+    if timeout == 0:  # other machines with the same command line give up while this one holds the lock
+        require_runnable(command[0])
 
     def acquire(client: Client) -> AbstractAsyncContextManager[Held]:
         return client.lock(path, shared=shared, name=options.name, timeout=timeout, layout=layout)

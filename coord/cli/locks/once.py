@@ -4,14 +4,15 @@ import sys
 
 import click
 
-from coord.cli.common.parameters import Duration
+from coord.cli.common.parameters import Duration, RunsProgram
 from coord.cli.common.znode_paths import path_argument
 from coord.cli.locks.lock import run_with_lock
 from coord.cli.locks.options import LockOptions, command_argument, lock_options
+from coord.cli.locks.runnable import require_runnable
 from coord_client.recipes.once import MAX_INTERVAL, MIN_INTERVAL
 
 
-@click.command()
+@click.command(cls=RunsProgram)
 @path_argument
 @click.option(
     "--every",
@@ -40,8 +41,12 @@ def once(
     runs are always at least half a period apart on the cluster's clock. If a run fails or its machine dies, the command
     is not retried before the next period. `coord get PATH` shows the last run, and `coord history PATH` earlier runs.
 
+    If the program or its `#!` interpreter is missing or not executable, coord exits with 127 or 126, and leaves the
+    period to the other machines. Any later failure, such as a missing program inside `sh -c`, uses up the period.
+
     The command runs under a lock. See `coord lock --help` for its environment, signals and exit codes.
     """
+    require_runnable(command[0])
     code = run_with_lock(options, command, lambda client: client.once_per(path, every, wait=wait), conflict_exit_code)
     if code is None and sys.stderr.isatty():  # not under cron, which would send the message by mail
         click.echo(f"{path}: skipped: the command has run in this period, or still runs", err=True)

@@ -16,7 +16,7 @@ import trio
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.exit_codes import ExitCode, Failure, checking_arguments
 from coord.cli.common.lines import print_lines
-from coord.cli.common.parameters import Parsed, parse_zxid
+from coord.cli.common.parameters import Parsed, RunsProgram, parse_zxid
 from coord.cli.common.signals import cancelled_by_signals
 from coord.cli.common.znode_documents import data_document, format_iso_time, format_local_time, stat_document
 from coord.cli.common.znode_paths import path_argument, path_variable
@@ -54,7 +54,7 @@ def _parse_position(text: str) -> int | Literal["now"]:
         raise ValueError(f"{text!r}: give a zxid, such as the mzxid of `coord get --stat`, or now") from None
 
 
-@click.command()
+@click.command(cls=RunsProgram)
 @path_argument
 @click.option("-r", "--recursive", is_flag=True, help="Also watch all descendants, including future ones.")
 @click.option(

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from coord import Cluster
+from coord.cli.locks.elect import RestartBackoff
 from tests.cli.commands import TEST_TIMEOUT, Shell, numbers_in
 from tests.cli.holders import Holder, holding, violations
 from tests.platform.processes import is_alive
@@ -74,20 +75,50 @@ def test_waiting_candidate_leaves_on_sigterm(shell: Shell, tmp_path: Path) -> No
 
 
 @pytest.mark.ci
-def test_ended_command_is_restarted_by_same_leader(shell: Shell, tmp_path: Path) -> None:
+def test_lone_leader_restarts_its_command_then_resigns_and_rejoins(shell: Shell, tmp_path: Path) -> None:
     script = f'echo "$COORD_LOCK_TOKEN" >> {tmp_path}/tokens; exit 3'
     with shell.start(
         "elect", "/e", "--restart-delay", "0.05", "--", "sh", "-c", script, stderr=subprocess.PIPE
     ) as process:
-        wait_until(lambda: len(numbers_in(tmp_path / "tokens")) >= 3)
+        wait_until(lambda: len(numbers_in(tmp_path / "tokens")) >= 5)
         process.terminate()
 
         _, log = process.communicate(timeout=TEST_TIMEOUT)
 
     assert process.returncode == 0
-    assert len(set(numbers_in(tmp_path / "tokens"))) == 1, "it leads all the time"
+    tokens = numbers_in(tmp_path / "tokens")
+    assert tokens[0] == tokens[1] == tokens[2] < tokens[3] < tokens[4]
     assert b"the command ended with 3; it starts again in 0.05 s" in log
     assert b"the command ended with 3; it starts again in 0.1 s" in log
+    assert b"the command ended with 3; resigned, rejoining in 1 s" in log
+
+
+@pytest.mark.ci
+def test_leader_that_cannot_start_its_command_makes_way_at_once(shell: Shell, tmp_path: Path) -> None:
+    log = tmp_path / "log"
+    arguments = ("elect", "/e", "--restart-delay", "1h", "--", "no-such-command")
+    with log.open("wb") as errors, shell.start(*arguments, stderr=errors) as broken:
+        try:
+            wait_until(lambda: "ended with 127" in log.read_text())
+
+            assert shell.ask("ls", "/e").lines == []
+            assert shell.coord("elect", "/e", "--once", "--", "echo", "ran").text == "ran\n"
+        finally:
+            broken.terminate()
+
+    assert broken.returncode == 0
+    assert log.read_text().count("elected") == 1
+
+
+def test_long_run_resets_the_backoff() -> None:
+    backoff = RestartBackoff(20)
+    states = []
+
+    for seconds in (0, 59, 0, 0, 60, 0):
+        backoff.record_run(seconds)
+        states.append((backoff.delay, backoff.keeps_failing))
+
+    assert states == [(20, False), (40, False), (60, True), (60, True), (20, False), (20, False)]
 
 
 @pytest.mark.ci

@@ -241,6 +241,45 @@ def test_once_runs_one_command_per_period(shell: Shell) -> None:
     assert (third.code, third.text) == (9, "")
 
 
+@pytest.mark.parametrize(
+    ("script", "mode", "code"),
+    [
+        (None, 0, 127),
+        ("#!/bin/sh\n", 0o644, 126),
+        ("", 0o755, 126),
+        ("#!/no/such/python\n", 0o755, 127),
+        ("#!/usr/bin/env no-such-python\n", 0o755, 127),
+        ("#!/bin/sh\r\n", 0o755, 127),
+    ],
+)
+@pytest.mark.parametrize("command", ["once /job --every 3600", "lock /job --timeout 0"])
+def test_machine_that_cannot_start_the_command_does_not_compete(
+    shell: Shell, tmp_path: Path, command: str, script: str | None, mode: int, code: int
+) -> None:
+    job = tmp_path / "job"
+    if script is not None:
+        job.write_text(script)
+        job.chmod(mode)
+
+    ended = shell.coord(*command.split(), "--", str(job))
+
+    assert ended.code == code
+    assert shell.ask("ls").lines == []
+    assert f"cannot run {job}" in ended.stderr
+
+
+@pytest.mark.parametrize("shebang", ["#! /bin/sh -e", "#!/usr/bin/env sh", "#!/usr/bin/env -S sh -e"])
+def test_script_that_has_started_uses_up_the_period(shell: Shell, tmp_path: Path, shebang: str) -> None:
+    job = tmp_path / "job"
+    job.write_text(f"{shebang}\necho ran; no-such-command\n")
+    job.chmod(0o755)
+
+    first, second = (shell.coord("once", "/job", "--every", "3600", "--", str(job)) for _ in range(2))
+
+    assert (first.code, first.text) == (127, "ran\n")
+    assert (second.code, second.text) == (0, "")
+
+
 def test_once_waits_for_the_end_of_a_run(shell: Shell) -> None:
     with connect(shell.servers) as client, client.once_per("/job", 0.1):
         process = shell.start("once", "/job", "--every", "0.1", "--wait", "--", "sh", "-c", "exit 7")
