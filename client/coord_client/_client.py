@@ -71,7 +71,7 @@ class Client(BaseClient):
         timeout: float | None = None,
         max_hold: float | None = None,
         margin: float = 0.0,
-        grace_period: float | None = None,
+        grace_period: float = 0.0,
         layout: LockLayout = "kazoo",
     ) -> Lock:
         """Return a distributed lock, which lets one task or thread at a time run a block, across all machines.
@@ -107,8 +107,8 @@ class Client(BaseClient):
           before `held.deadline`. With a session timeout of 10 s, the margin is between 0.5 s and 2 s. A shorter
           margin is raised to 5 % of the session timeout, but not above 1 s. The maximum, by default 20 % of the session
           timeout, leaves the client enough time to fail over from an unresponsive server without losing the lock.
-        - `grace_period`: seconds that the work may continue after a graceful shutdown has begun. The default, None,
-          means 0 s for a `with` block, and 20 s for a function passed to `run` or `running`.
+        - `grace_period`: seconds that the work may continue after a graceful shutdown has begun. The default is 0.
+          Inside other work with a grace period, such as a job, that work's grace period applies instead.
         - `layout`: the naming of the znodes, which decides what other library can use the same lock: "kazoo" for
           kazoo's `Lock`, `ReadLock` and `WriteLock`, "curator" for Curator's `InterProcessMutex`, or
           "curator-read-write" for its `InterProcessReadWriteLock`. coord's clients exclude each other in all layouts.

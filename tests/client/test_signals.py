@@ -178,7 +178,7 @@ def test_signal_does_not_reach_the_grants_inside_of_a_job(run: Run, client: Clie
     async def main() -> None:
         async def job(item: coord_client.Item[bytes]) -> None:
             items.append(item)
-            await worker.lock("/lock").run(step)
+            await worker.election("/lock").run(step)
             async with worker.lock("/lock") as held:
                 await step(held)
 
@@ -193,18 +193,16 @@ def test_signal_does_not_reach_the_grants_inside_of_a_job(run: Run, client: Clie
 
 
 @on_each_loop
-def test_clean_up_can_run_a_function_under_a_lock(run: Run, coord_address: str) -> None:
-    async def save(_: coord_client.Held) -> None:
-        await anyio.sleep(0.01)
-        steps.append("saved")
-
+def test_clean_up_can_take_a_lock_with_a_grace_period(run: Run, coord_address: str) -> None:
     async def main() -> None:
         async with coord_client.connect(coord_address) as worker:
             async with coord_client.stop_on_signals(worker):
                 send(signal.SIGTERM)
                 await anyio.sleep_forever()
             with anyio.fail_after(WAIT_TIMEOUT):
-                await worker.lock("/lock").run(save)
+                async with worker.lock("/lock", grace_period=10):
+                    await anyio.sleep(0.01)
+                    steps.append("saved")
 
     steps = list[str]()
     run(main)
@@ -380,7 +378,7 @@ def test_handlers_exist_only_within_the_scope(coord_address: str) -> None:
         return [signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGINT)]
 
     before = handlers()
-    with connect(coord_address) as worker, worker.lock("/lock").running(lambda held: held.wait_for_stop()):
+    with connect(coord_address) as worker, worker.election("/lock").running(lambda held: held.wait_for_stop()):
         assert handlers() == before
         with stop_on_signals(worker):
             assert handlers() != before

@@ -53,7 +53,7 @@ async def do_nothing(_: object) -> None:
 
 async def test_work_of_the_other_kind_is_refused_before_a_grant_is_taken(threads: Any) -> None:
     def runners(client: Any) -> list[Any]:
-        return [client.lock("/a"), client.election("/a"), client.queue("/a"), client.partitions("/a", [1])]
+        return [client.election("/a"), client.queue("/a"), client.partitions("/a", [1])]
 
     async with client_of(InlineServer()) as tasks:
         for runner in runners(tasks):

@@ -24,6 +24,7 @@ The modules:
     cancellation   cancels work on asyncio, where code can swallow a cancellation
     blocks         the `with` block of a grant, and the refusal of its writes after a loss
     registry       all grants of one client, and the graceful shutdown of that client
+    admission      keeps new work from beginning during a graceful shutdown
     runner         calls the function of `run` and `running`, under one grant after another
     slow_stops     logs the functions that delay a graceful shutdown
 """

@@ -83,6 +83,8 @@ class LifeCycle:
     """The session's deadline minus the margin. The grant is lost then, unless a server confirms it first."""
     grace_ends_at: float = inf
     """End of the grace period; inf until a graceful shutdown begins."""
+    cancelled_by_stop_at: float = inf
+    """Time at which a graceful shutdown has cancelled the work; inf before that."""
     stop_cleanup_ends_at: float = inf
     """End of a graceful shutdown's cleanup time; inf until the shutdown has cancelled the work."""
     hold_ends_at: float = inf
@@ -102,7 +104,7 @@ class LifeCycle:
         That happens when the grace period is over, or earlier if the grant ends. A loss outside a graceful shutdown
         cancels the work too, but does not set this.
         """
-        return self.stop_cleanup_ends_at != inf
+        return self.cancelled_by_stop_at != inf
 
     def phase(self, now: float) -> GrantPhase:
         end = self._find_end(now)
@@ -132,12 +134,14 @@ class LifeCycle:
 
     def begin_stop_cleanup(self, now: float) -> None:
         """Start the cleanup time of a graceful shutdown. The caller cancels the work."""
+        self.cancelled_by_stop_at = now
         self.stop_cleanup_ends_at = now + CLEANUP_AFTER_STOP
 
     def abort(self, now: float) -> None:
         """Record a second Ctrl-C: the grant is lost, and its grace period and cleanup are over."""
         self.lose("a second Ctrl-C has ended its graceful shutdown", now)
         self.stop(now)
+        self.cancelled_by_stop_at = now
         self.stop_cleanup_ends_at = now
 
     def release(self, now: float) -> None:

@@ -46,6 +46,21 @@ def timeout_to_seconds(timeout: float | None, name: str = "timeout") -> float:
     return timeout
 
 
+def timeout_to_deadline(timeout: float | None) -> float:
+    """Return the time at which a call that begins now must stop waiting for other clients."""
+    if timeout is None:
+        return inf
+    timeout_to_seconds(timeout)  # only to validate the timeout
+    return anyio.current_time() + timeout
+
+
+def deadline_to_timeout(deadline: float) -> float | None:
+    """Return the timeout for a step of a call with this deadline; 0 if the deadline has passed."""
+    if deadline == inf:
+        return None
+    return max(0.0, deadline - anyio.current_time())
+
+
 def within(timeout: float | None) -> anyio.CancelScope:
     """Return a cancel scope that silently ends its block when `timeout` has passed."""
     return anyio.move_on_after(timeout_to_seconds(timeout))
@@ -62,12 +77,13 @@ def request_deadline(timeout: float | None, subject: str, *, definite: bool = Tr
         yield inf
         return
 
-    seconds = 0 if timeout == 0 else timeout_to_seconds(timeout)
-    deadline = anyio.current_time() + seconds
+    deadline = timeout_to_deadline(timeout)
     with anyio.CancelScope(deadline=deadline + REPLY_TIMEOUT) as scope:
         yield deadline
     if scope.cancelled_caught:
-        raise OperationTimeout(f"{subject}: no server has answered in {seconds + REPLY_TIMEOUT:g} s", definite=definite)
+        raise OperationTimeout(
+            f"{subject}: no server has answered in {timeout + REPLY_TIMEOUT:.4g} s", definite=definite
+        )
 
 
 @contextmanager

@@ -42,7 +42,7 @@ from coord_client.recipes._common.contender import (
     read_first_contender,
 )
 from coord_client.recipes._common.recovery import read_or_watch
-from coord_client.recipes.holding import Held, Lockable
+from coord_client.recipes.holding import Held, Role
 from coord_client.recipes.lease import Lease
 from coord_protocol.errors import NoCandidate, NoNode
 from coord_protocol.locks import Mark
@@ -85,7 +85,7 @@ class Leadership(Held):
 
 
 @made_by("client.election(path)")
-class Election(Lockable[Leadership]):
+class Election(Role[Leadership]):
     """A leader election, in which this client can be a candidate or an observer. `Client.election` returns it.
 
     A `with` block begins, and `acquire` returns, when this client has become the leader.

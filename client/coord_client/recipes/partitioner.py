@@ -43,7 +43,7 @@ import anyio
 from anyio.abc import TaskGroup
 
 from coord_client._checks import Check
-from coord_client._grants.grant import require_grace_period
+from coord_client._grants.grant import GrantKind, require_grace_period
 from coord_client._grants.runner import Runner, keep_running, require_async, takes_work
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Create, Op, Set
@@ -56,7 +56,7 @@ from coord_client.recipes._assignment import assign
 from coord_client.recipes._common.background import in_background, in_foreground
 from coord_client.recipes._common.contender import EXCLUSIVE, READER, OwnContender
 from coord_client.recipes._common.recovery import read_or_watch
-from coord_client.recipes.holding import Held, Lockable, require_margin
+from coord_client.recipes.holding import Held, Role, require_margin
 from coord_protocol.arguments import wrong_type
 from coord_protocol.errors import BadVersion, NodeExists, NoNode, RequestTooLarge
 from coord_protocol.locks import Mark
@@ -123,7 +123,7 @@ class Partitioner(Generic[Id]):
         - `RequestTooLarge`: the list of partitions does not fit into a request.
         """
         require_async(self.path, work)
-        await in_foreground(self._client, self.path, partial(self._take_part, work))
+        await in_foreground(self._client, self.path, GrantKind.ROLE, partial(self._take_part, work))
 
     @takes_work
     def running(self, work: Callable[[Partition[Id]], Awaitable[object]]) -> AbstractAsyncContextManager[None]:
@@ -135,7 +135,7 @@ class Partitioner(Generic[Id]):
         The end of the block is a graceful shutdown: the worker leaves the group, and waits for all calls to `work`.
         """
         require_async(self.path, work)
-        return in_background(self._client, self.path, partial(self._take_part, work))
+        return in_background(self._client, self.path, GrantKind.ROLE, partial(self._take_part, work))
 
     # All workers.
 
@@ -181,7 +181,7 @@ class Partitioner(Generic[Id]):
                 log.info("%s: the work has returned, and this worker keeps the partition", owned.path)
             await owned.wait_for_stop()
 
-        lock = Lockable(
+        role = Role(
             client=self._client,
             path=join(self.path, f"owners/{partition}"),
             name_format=_NAME_FORMAT,
@@ -191,7 +191,7 @@ class Partitioner(Generic[Id]):
             margin=self._margin,
             grace_period=self._grace_period,
         )
-        await lock.run(work_and_keep)
+        await role.run(work_and_keep)
 
     async def _read_assignment(self) -> tuple[dict[str, list[str]], int | None, Watch]:
         """Return the assignment, the version of its znode or None, and a watch."""

@@ -230,7 +230,7 @@ def stop_on_signals(client: Client, *others: Client) -> AbstractContextManager[N
         with connect() as client, stop_on_signals(client):
             client.queue("/jobs").run(send_mail)
 
-    The signal starts a graceful shutdown of the clients: all their grants stop at the same time, and no queue hands out
+    The signal starts a graceful shutdown of the clients: all their work stops at the same time, and no queue hands out
     another item. When all work has finished or used up its grace period, a `SystemExit` interrupts the block, and the
     `with` statement swallows it. In other threads, `run` and `take` also raise `SystemExit`, which ends a thread
     without a message. `coord_client.stop_on_signals` describes what a second signal does.
@@ -298,7 +298,7 @@ class Client(_BaseClient):
         timeout: float | None = None,
         max_hold: float | None = None,
         margin: float = 0.0,
-        grace_period: float | None = None,
+        grace_period: float = 0.0,
         layout: LockLayout = "kazoo",
     ) -> Lock:
         """Return a distributed lock, which lets one task or thread at a time run a block, across all machines.
@@ -334,8 +334,8 @@ class Client(_BaseClient):
           before `held.deadline`. With a session timeout of 10 s, the margin is between 0.5 s and 2 s. A shorter
           margin is raised to 5 % of the session timeout, but not above 1 s. The maximum, by default 20 % of the session
           timeout, leaves the client enough time to fail over from an unresponsive server without losing the lock.
-        - `grace_period`: seconds that the work may continue after a graceful shutdown has begun. The default, None,
-          means 0 s for a `with` block, and 20 s for a function passed to `run` or `running`.
+        - `grace_period`: seconds that the work may continue after a graceful shutdown has begun. The default is 0.
+          Inside other work with a grace period, such as a job, that work's grace period applies instead.
         - `layout`: the naming of the znodes, which decides what other library can use the same lock: "kazoo" for
           kazoo's `Lock`, `ReadLock` and `WriteLock`, "curator" for Curator's `InterProcessMutex`, or
           "curator-read-write" for its `InterProcessReadWriteLock`. coord's clients exclude each other in all layouts.
@@ -643,7 +643,7 @@ class Crdts:
     def grow_only_set(self, path: str) -> _CrdtSet:
         """Return the set at `path`, in a subtree with `kind=crdt type=set`."""
 
-class Election(_Lockable[Leadership]):
+class Election(_Role[Leadership]):
     """A leader election, in which this client can be a candidate or an observer. `Client.election` returns it.
 
     A `with` block begins, and `acquire` returns, when this client has become the leader."""
@@ -688,8 +688,8 @@ class Grant:
     its next blocking call to the client, or when it calls `check`.
 
     A *graceful shutdown* first makes `should_stop` return True, and interrupts the work only after the recipe's
-    `grace_period`. The grant then stays valid for up to 5 s, for the work's cleanup. If the work holds further grants,
-    such as the item of a running job, it also gets their grace periods.
+    `grace_period`. The grant then stays valid for up to 5 s, for the work's cleanup. A lock that is taken inside
+    work with a grace period is never told to stop, so a loop under such a lock must ask the outer grant.
 
     Any thread may call `check`, `should_stop`, `remaining` and `fence`."""
 
@@ -1205,7 +1205,7 @@ class Queue(Generic[V]):
 
         Raises:
 
-        - `ClientClosed`: the client was closed.
+        - `ClientClosed`: the client was closed, or its graceful shutdown is over.
         - `ApiError`: an error such as `NoAuth` prevents all takes."""
 
     def running(self, work: Callable[[Item[V]], object]) -> AbstractContextManager[None]:
@@ -1235,7 +1235,7 @@ class Queue(Generic[V]):
 
         Raises:
 
-        - `WaitTimeout`: no item became free within the timeout. The client holds no item.
+        - `WaitTimeout`: no item became free in time, or a graceful shutdown has begun. The client holds no item.
         - `OperationTimeout`: no server answered at the end of the timeout. The client holds no item.
         - `ConnectionLost`: the timeout is 0, and there is no connection.
         - `NoAuth`: this client may not read the item. This counts as a failed attempt.
@@ -1912,8 +1912,51 @@ class _CrdtSet:
     def elements(self) -> frozenset[str]:
         """Return the elements of the set on this server. The set is empty if its znode does not exist."""
 
+class _Role(_Lockable[H]):
+    """A grant that a function holds for as long as it can: a leadership or a partition."""
+
+    def run(self, work: Callable[[H], R]) -> R:
+        """Run a function as the leader, and start it again whenever the leadership ends.
+
+            client.election("/scheduler").run(schedule_jobs)
+
+        `work` runs in its own task, or in its own thread with the client for threads. If the grant is lost, `work` is
+        stopped like a `with` block. Cancelling this call (in a thread: Ctrl-C) begins a graceful shutdown, as described
+        for `Grant`, and the interruption is raised when `work` has ended.
+
+        The call continues through connection loss and session expiry. It also starts again if `work` raises one of
+        these errors, `OperationTimeout`, or the `LockLost` of any grant. `work` must therefore be able to start again
+        at any point, even after it has returned just as the grant was lost. Work that is cancelled by `Grant.release`,
+        or that returns None after that call, starts again too.
+
+        If a thread hangs past `max_hold`, it is abandoned, and its writes are refused. The client competes again after
+        a pause, and calls `work` in a new thread.
+
+        Arguments:
+
+        - `work`: the function to call. Its only argument is the grant.
+
+        Returns the result of `work`. If `work` returns None during a graceful shutdown, it counts as unfinished, and
+        this call waits for its cancellation instead of returning.
+
+        Raises:
+
+        - `WaitTimeout`: the grant was not acquired within the object's timeout.
+        - `ClientClosed`: the client was closed, or its graceful shutdown is over.
+        - Any other error of `work`, after the grant is released."""
+
+    def running(self, work: Callable[[H], object]) -> AbstractContextManager[None]:
+        """Compete for the grant in the background, and call `work` as `run` does, until `work` returns.
+
+            with client.election("/scheduler").running(schedule_jobs):
+                ...  # the rest of the program
+
+        The block begins at once, even without a connection. If `work` raises an error, the error is logged, and this
+        client competes again after a pause. The end of the block is a graceful shutdown: it waits for `work`, and
+        releases the grant."""
+
 class _Lockable(Generic[H]):
-    """The ways to hold a lock or a leadership: a `with` block, `acquire` and `release`, or `run`.
+    """The ways to hold a lock or a leadership: a `with` block, or `acquire` and `release`.
 
     If the grant is lost, its block is stopped, and the `with` statement raises `LockLost`. Async code is cancelled, and
     a thread is stopped at its next blocking call to the client. Until the block has ended, its writes through a client
@@ -1921,7 +1964,8 @@ class _Lockable(Generic[H]):
 
     The object is safe to share between tasks and threads. It is not reentrant: a task or thread that already holds the
     grant through the same client, even with another object, gets `RuntimeError`. Only the holder of a semaphore
-    permit may take further permits."""
+    permit may take further permits. After `acquire`, any thread may release the grant, so a further call with a timeout
+    waits like any other caller."""
 
     path: str
     name: str
@@ -1952,7 +1996,7 @@ class _Lockable(Generic[H]):
 
         Raises:
 
-        - `WaitTimeout`: another holder kept the grant until the timeout.
+        - `WaitTimeout`: another holder kept the grant until the timeout, or a graceful shutdown has held the call back.
         - `OperationTimeout`: no server has answered.
 
         After either error, this client's znode is removed from the queue."""
@@ -1962,50 +2006,15 @@ class _Lockable(Generic[H]):
 
         Arguments:
 
-        - `held`: the result of `acquire`. If it was released before, the call does nothing. Always pass it if another
-          task or thread has called `acquire`. By default, the call releases the caller's own latest grant, or else the
-          object's only grant.
+        - `held`: the result of `acquire`, from any object for this path. If it was released before, the call does
+          nothing. Always pass it if another task or thread has called `acquire`. By default, the call releases the
+          caller's own latest grant, or else the object's only grant.
 
         Raises:
 
         - `LockLost`: the grant was lost before this call.
-        - `RuntimeError`: `held` is omitted, and there is no grant to release, or it is unclear which one is meant."""
-
-    def run(self, work: Callable[[H], R]) -> R:
-        """Run a function under the lock or leadership, and start it again whenever the grant ends.
-
-            client.election("/scheduler").run(schedule_jobs)
-
-        `work` runs in its own task, or in its own thread with the client for threads. If the grant is lost, `work` is
-        stopped like a `with` block. Cancelling this call (in a thread: Ctrl-C) begins a graceful shutdown, as described
-        for `Grant`, and the interruption is raised when `work` has ended.
-
-        The call continues through connection loss and session expiry. It also starts again if `work` raises one of
-        these errors, `OperationTimeout`, or the `LockLost` of any grant. `work` must therefore be able to start again
-        at any point, even after it has returned just as the grant was lost. Work that is cancelled by `Grant.release`,
-        or that returns None after that call, starts again too.
-
-        Arguments:
-
-        - `work`: the function to call. Its only argument is the grant.
-
-        Returns the result of `work`.
-
-        Raises:
-
-        - `WaitTimeout`: the grant was not acquired within the object's timeout.
-        - `ClientClosed`: the client was closed.
-        - Any other error of `work`, after the grant is released."""
-
-    def running(self, work: Callable[[H], object]) -> AbstractContextManager[None]:
-        """Compete for the grant in the background, and call `work` as `run` does, until `work` returns.
-
-            with client.election("/scheduler").running(schedule_jobs):
-                ...  # the rest of the program
-
-        The block begins at once, even without a connection. If `work` raises an error, the error is logged, and this
-        client competes again after a pause. The end of the block is a graceful shutdown: it waits for `work`, and
-        releases the grant."""
+        - `RuntimeError`: `held` is omitted, and there is no grant to release, or it is unclear which one is meant.
+        - `ValueError`: `held` belongs to another path."""
 
     def __enter__(self) -> H:
         """Acquire the grant for the block. Raises the errors of `acquire`."""

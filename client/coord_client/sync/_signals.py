@@ -9,6 +9,7 @@ from functools import partial
 from coord_client._runtime.platform import signal_main_thread
 from coord_client._signals import Shutdown, handling_signals
 from coord_client.sync._facade import ClientFacade, unwrap_facades
+from coord_client.sync._portal import current_caller
 
 
 @contextmanager
@@ -18,7 +19,7 @@ def stop_on_signals(client: ClientFacade, *others: ClientFacade) -> Iterator[Non
         with connect() as client, stop_on_signals(client):
             client.queue("/jobs").run(send_mail)
 
-    The signal starts a graceful shutdown of the clients: all their grants stop at the same time, and no queue hands out
+    The signal starts a graceful shutdown of the clients: all their work stops at the same time, and no queue hands out
     another item. When all work has finished or used up its grace period, a `SystemExit` interrupts the block, and the
     `with` statement swallows it. In other threads, `run` and `take` also raise `SystemExit`, which ends a thread
     without a message. `coord_client.stop_on_signals` describes what a second signal does.
@@ -41,8 +42,6 @@ def stop_on_signals(client: ClientFacade, *others: ClientFacade) -> Iterator[Non
         nonlocal interruption
         interruption = _Interruption.PENDING
         signal_main_thread(signal.SIGTERM)
-        for async_client in async_clients:
-            async_client.session.grants.end_idle_threads()
 
     def on_signal(number: signal.Signals) -> None:
         nonlocal interruption
@@ -51,7 +50,7 @@ def stop_on_signals(client: ClientFacade, *others: ClientFacade) -> Iterator[Non
             raise SystemExit
         portal.post(partial(shutdown.on_signal, number))
 
-    shutdown = portal.call(Shutdown, async_clients, interrupt_main_thread)
+    shutdown = portal.call(Shutdown, async_clients, current_caller(), interrupt_main_thread)
     try:
         with handling_signals(on_signal):
             try:

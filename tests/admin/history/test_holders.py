@@ -329,7 +329,7 @@ async def test_work_that_overruns_its_stop_has_no_release() -> None:
     async with scene() as at:
         client = at.clients["a"]
         await client.queue("/jobs").put(b"slow")
-        slow, quick, jobs = client.lock("/slow"), client.lock("/quick"), client.queue("/jobs")
+        slow, quick, jobs = client.election("/slow"), client.election("/quick"), client.queue("/jobs")
         async with slow.running(overrun), jobs.running(overrun), quick.running(comply):
             await anyio.sleep(1)
 

@@ -506,3 +506,37 @@ async def test_recipe_says_that_it_needs_coord_and_writes_nothing(name: str) -> 
             await USES[name](client, "/recipe").__aenter__()
 
     assert "/recipe" not in server.znodes
+
+
+@on_both_backends
+async def test_any_object_for_the_same_path_releases_a_lock() -> None:
+    async with client_of(InlineServer()) as client:
+        lock = client.lock("/a")
+        held = await lock.acquire()
+
+        with pytest.raises(ValueError, match="its own path"):
+            await client.lock("/b").release(held)
+        with pytest.raises(TypeError, match="held"):
+            await lock.release(held.token)  # type: ignore[arg-type]
+        await client.lock("/a").release(held)
+
+        successor = await lock.acquire(timeout=0)
+        await client.lock("/a").release(held)
+        await client.transaction(successor.fence())
+
+
+@on_both_backends
+async def test_call_with_a_timeout_finds_the_callers_acquired_lock_busy() -> None:
+    """A thread of a pool may have acquired the lock for an earlier request."""
+    async with client_of(InlineServer()) as client:
+        await client.lock("/a").acquire()
+
+        for timeout in (0, 1):
+            lock = client.lock("/a", timeout=timeout)
+            for block in (lock, client.lock_all("/a", "/b", timeout=timeout)):
+                with pytest.raises(WaitTimeout, match="held by"):
+                    await block.__aenter__()
+            with pytest.raises(WaitTimeout, match="held by"):
+                await lock.lease("ann").acquire(ttl=60)
+        with pytest.raises(RuntimeError, match="holds it already"):
+            await client.lock("/a").acquire()

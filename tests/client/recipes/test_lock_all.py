@@ -3,6 +3,7 @@
 import anyio
 import pytest
 
+import coord
 from coord_client import Client, LockLost, WaitTimeout
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
@@ -92,3 +93,28 @@ async def test_reentry_is_rejected_before_any_wait() -> None:
     async with client_of(server) as client, client_of(server) as other, other.lock("/a"), client.lock("/b"):
         with pytest.raises(RuntimeError, match="/b"):
             await hold(client, "/a", "/b", seconds=0)
+
+
+async def test_try_lock_gets_many_free_locks_over_a_slow_network_and_releases_them_together() -> None:
+    async with coord.simulated(seed=1, servers=1) as world:
+        client = await world.connect()
+        world.delay(client, 0.1)
+        paths = [f"/seats/{number}" for number in range(15)]
+
+        async with client.lock_all(*paths, timeout=0):
+            left_at = anyio.current_time()
+
+        assert anyio.current_time() - left_at < 0.3, "one round trip"
+        for path in paths:
+            assert await client.lock(path).holders() == []
+
+
+@on_both_backends
+async def test_cancellation_during_the_release_hides_no_error_and_keeps_no_lock() -> None:
+    async with client_of(InlineServer()) as client:
+        with pytest.raises(KeyError), anyio.CancelScope() as scope:  # noqa: PT012
+            async with client.lock_all("/a", "/b"):
+                scope.cancel()
+                raise KeyError("from the block")
+
+        assert await client.lock("/a").holders() == await client.lock("/b").holders() == []

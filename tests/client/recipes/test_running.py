@@ -112,13 +112,13 @@ async def test_run_raises_other_errors_after_the_release() -> None:
     server = InlineServer()
     async with client_of(server) as client, client_of(server) as other:
         with pytest.raises(KeyError):
-            await client.lock(PATH).run(fail)
+            await client.election(PATH).run(fail)
         async with other.lock(PATH, timeout=0):
             with pytest.raises(WaitTimeout):
-                await client.lock(PATH, timeout=1).run(fail)
+                await client.election(PATH, timeout=1).run(fail)
         server.set_acl(PATH, READ_ACL_UNSAFE)
         with pytest.raises(NoAuth):
-            await client.lock(PATH).run(fail)
+            await client.election(PATH).run(fail)
 
 
 async def test_running_logs_errors_and_pauses_longer_each_time(
@@ -154,7 +154,7 @@ async def test_clean_up_gets_time_and_foreign_cancellation_is_an_error() -> None
             steps.append("cleaned up")
 
     async with client_of(InlineServer()) as client:
-        async with client.lock(PATH).running(work):
+        async with client.election(PATH).running(work):
             await asyncio.sleep(10)
 
         assert steps == ["start", "start", "start", "cleaned up"]

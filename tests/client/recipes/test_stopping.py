@@ -26,9 +26,9 @@ from coord_client import (
     SessionState,
     WaitTimeout,
     connect,
+    stop_on_signals,
 )
 from coord_client._connecting import open_client
-from coord_client._signals import Shutdown
 from coord_protocol.address import Address
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_asyncio, on_both_backends
@@ -87,14 +87,13 @@ async def test_close_after_a_signal_gives_hung_jobs_no_second_grace_period() -> 
         await anyio.sleep(3600)
 
     async def hang_under_lock(_: Grant) -> None:
-        await client.lock("/lock").run(hang)
+        await client.election("/lock").run(hang)
 
     async def consume(work: Callable[[Grant], Awaitable[None]]) -> None:
         with pytest.raises(LockLost):
             async with client.queue("/jobs").take() as item:
                 await work(item)
 
-    interrupted = anyio.Event()
     async with anyio.create_task_group() as tasks, client_of(InlineServer()) as client:
         await client.queue("/jobs").put_all([b"a", b"b"])
         tasks.start_soon(consume, hang)
@@ -102,8 +101,9 @@ async def test_close_after_a_signal_gives_hung_jobs_no_second_grace_period() -> 
         await anyio.sleep(1)
 
         signalled_at = anyio.current_time()
-        Shutdown([client], interrupted.set).on_signal(signal.SIGTERM)
-        await interrupted.wait()
+        async with stop_on_signals(client):
+            signal.raise_signal(signal.SIGTERM)
+            await anyio.sleep_forever()
 
     assert 20 <= anyio.current_time() - signalled_at < 28
 
@@ -145,8 +145,8 @@ async def test_job_can_use_run_and_take_while_its_client_stops() -> None:
         steps.append("locked")
 
     async def job(_: Item[bytes]) -> None:
-        await client.lock("/lock").run(step)
-        await client.lock("/lock").run(step)
+        await client.election("/lock").run(step)
+        await client.election("/lock").run(step)
         async with client.queue("/parts").take(timeout=1):
             steps.append("taken")
 
@@ -249,7 +249,7 @@ async def test_result_of_work_that_has_released_its_lock_is_returned() -> None:
 
     async with client_of(InlineServer()) as client:
         with anyio.fail_after(1):
-            assert await client.lock("/lock").run(work) == 7
+            assert await client.election("/lock").run(work) == 7
 
 
 @on_both_backends
@@ -355,7 +355,7 @@ async def test_partition_that_comes_back_during_its_stop_waits_for_its_old_funct
 async def test_run_refuses_a_lock_that_its_caller_holds() -> None:
     async with client_of(InlineServer()) as client, client.lock("/lock"):
         with pytest.raises(RuntimeError, match="holds it already"):
-            await client.lock("/lock").run(Held.wait_for_stop)
+            await client.election("/lock").run(Held.wait_for_stop)
 
 
 @on_asyncio
@@ -374,7 +374,7 @@ async def test_clean_up_of_gathered_tasks_has_a_valid_grant() -> None:
 
     server = InlineServer()
     async with client_of(server) as client:
-        async with client.lock("/lock").running(work):
+        async with client.election("/lock").running(work):
             await asyncio.sleep(1)
 
         assert await client.exists("/saved-4")
@@ -418,7 +418,7 @@ def test_grace_period_lets_the_thread_of_a_step_finish(backend: str, coord_addre
             events.append("cleans up")
 
     async def main() -> None:
-        async with connect(coord_address) as client, client.lock("/lock").running(work):
+        async with connect(coord_address) as client, client.election("/lock").running(work):
             await until(lambda: events)
 
     events = list[str]()
@@ -584,7 +584,7 @@ async def ignore_stop(_: Grant) -> None:
 async def test_functions_have_a_default_grace_period_and_blocks_have_none() -> None:
     async with client_of(InlineServer()) as client:
         locks = client.lock("/a"), client.lock("/b", shared=True), client.lock("/c", permits=2), client.election("/d")
-        for recipe in (*locks, client.partitions("/e", [0])):
+        for recipe in (client.election("/d"), client.partitions("/e", [0])):
             async with recipe.running(ignore_stop):
                 await anyio.sleep(1)
                 stopped_at = anyio.current_time()
@@ -614,27 +614,15 @@ def test_slow_stop_logs_one_warning_for_all_partitions(
                     await anyio.sleep(3)
                 await anyio.sleep(3)
 
-                assert len(caplog.messages) == warnings
+                assert caplog.text.count("waiting up to") == warnings
+                assert caplog.text.count("cutting off") == (8 if step_seconds > 20 else 0)
                 assert all(path in message for message in caplog.messages)
 
     on_both_backends(main)(backend)
 
 
 @on_both_backends
-async def test_stop_of_a_leader_reaches_the_function_that_it_runs() -> None:
-    async def lead(_: Leadership) -> None:
-        await client.lock("/lock").run(Held.wait_for_stop)
-
-    async with client_of(InlineServer()) as client:
-        async with client.election("/leader").running(lead):
-            await anyio.sleep(1)
-            stopped_at = anyio.current_time()
-
-        assert anyio.current_time() == pytest.approx(stopped_at, abs=0.01)
-
-
-@on_both_backends
-async def test_function_inside_of_a_periodic_job_shares_the_grace_period_of_the_job() -> None:
+async def test_lock_inside_of_a_periodic_job_shares_the_grace_period_of_the_job() -> None:
     async def step(held: Held) -> None:
         assert run is not None
         run.release()
@@ -647,8 +635,8 @@ async def test_function_inside_of_a_periodic_job_shares_the_grace_period_of_the_
 
     async with client_of(InlineServer()) as client:
         began = anyio.current_time()
-        async with client.once_per("/report", 60, grace_period=3) as run:
-            await client.lock("/lock").run(step)
+        async with client.once_per("/report", 60, grace_period=3) as run, client.lock("/lock", grace_period=20) as held:
+            await step(held)
 
         assert anyio.current_time() - began == pytest.approx(3, abs=0.01)
         assert await client.exists("/saved")

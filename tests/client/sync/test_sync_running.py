@@ -49,7 +49,7 @@ def test_end_of_the_scope_waits_for_the_thread_before_the_release(coord_address:
             asking.join()
 
     with connect(coord_address) as client, connect(coord_address) as other:
-        with client.lock("/lock").running(slow_to_stop):
+        with client.election("/lock").running(slow_to_stop):
             assert started.wait(10)
 
         assert len(holders) == 1
@@ -61,11 +61,11 @@ def test_errors_reach_the_caller_and_leave_the_client_usable(coord_address: str)
 
     with connect(coord_address) as client:
         with pytest.raises(ZeroDivisionError):
-            client.lock("/lock").run(lambda held: 1 / 0)
+            client.election("/lock").run(lambda held: 1 / 0)
         with pytest.raises(RuntimeError, match="SystemExit"):
-            client.lock("/lock").run(lambda held: sys.exit(1))
+            client.election("/lock").run(lambda held: sys.exit(1))
         with pytest.raises(TypeError, match="a plain function"):
-            client.lock("/lock").running(asynchronous)
+            client.election("/lock").running(asynchronous)
 
         assert client.lock("/lock").holders() == []
 
@@ -117,7 +117,7 @@ def test_end_of_the_grace_period_interrupts_only_one_call(coord_address: str) ->
 
     began = threading.Event()
     with connect(coord_address) as client:
-        with client.lock("/lock", grace_period=0.1).running(follow):
+        with client.election("/lock", grace_period=0.1).running(follow):
             began.wait()
 
         assert client.exists("/saved")
@@ -195,3 +195,34 @@ def test_job_that_only_returns_a_coroutine_is_not_consumed(coord_address: str) -
         jobs.put(b"")
         with jobs.running(lambda item: send(item)), jobs.dead_letters.take(timeout=10) as dead:  # noqa: PLW0108
             assert "has returned a coroutine" in str(dead.last_error)
+
+
+@pytest.mark.ci
+def test_leader_that_hangs_past_max_hold_is_abandoned_and_competes_again_with_backoff(
+    coord_address: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    def lead(_: object) -> str:
+        starts.append(time.monotonic())
+        if len(starts) == 3:
+            return "recovered"
+        wake_up.wait(WAIT_TIMEOUT)
+        try:
+            client.create("/late")
+        finally:
+            has_tried_to_write.release()
+        return "hung"
+
+    starts = list[float]()
+    wake_up = threading.Event()
+    has_tried_to_write = threading.Semaphore(0)
+    with connect(coord_address) as client:
+        assert client.election("/leader", max_hold=0.5).run(lead) == "recovered"
+
+        wake_up.set()
+        for _ in range(2):
+            assert has_tried_to_write.acquire(timeout=WAIT_TIMEOUT)
+        assert not client.exists("/late")
+
+    assert caplog.text.count("is abandoned") == 2
+    assert 2.4 < starts[1] - starts[0] < WAIT_TIMEOUT, "max_hold, 1 s of cleanup, and 1 s of backoff"
+    assert starts[2] - starts[1] > 3.4

@@ -133,7 +133,7 @@ class Contention:
             permits=permits,
             margin=margin,
             max_hold=max_hold,
-            grace_period=self._rng.choice((None, self._draw_up_to(60.0))),
+            grace_period=self._rng.choice((0.0, self._draw_up_to(60.0))),
             layout=self._rng.choice(layouts),
         )
 
@@ -154,15 +154,19 @@ class Contention:
         with ExitStack() as waiting, suppress(*EXPECTED):
             self._liveness.begin_wait(path)
             waiting.callback(self._liveness.end_wait, path)
-            await self._hold(lock, work)
+            await self._hold(client, lock, work, is_exclusive=permits == 1 and not shared)
 
-    async def _hold(self, lock: Lock, work: Callable[[Held], Awaitable[None]]) -> None:
+    async def _hold(
+        self, client: Client, lock: Lock, work: Callable[[Held], Awaitable[None]], *, is_exclusive: bool
+    ) -> None:
         match self._rng.choice(self._load.styles):
-            case "block":
+            case "run" if is_exclusive:  # a candidate waits in the same queue as a lock's writer
+                await client.election(lock.path, timeout=lock.timeout, margin=lock.margin, max_hold=lock.max_hold).run(
+                    work
+                )
+            case "block" | "run":
                 async with lock as held:
                     await work(held)
-            case "run":
-                await lock.run(work)
             case "lease":
                 lease = lock.lease(f"job {self._rng.getrandbits(64)}")
                 await lease.acquire(LEASE_TTL)

@@ -7,6 +7,7 @@ from typing import TypeVar
 
 import anyio
 
+from coord_client._grants.grant import GrantKind
 from coord_client._grants.runner import Runner, keep_running
 from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.misuse import checked_scope
@@ -43,21 +44,22 @@ async def running(client: BaseClient, work: Callable[[], Awaitable[None]]) -> As
             await ended.wait()
 
 
-async def in_foreground(client: BaseClient, path: str, loop: Callable[[Runner], Awaitable[T]]) -> T:
-    """Implement a recipe's `run` method. If the whole client shuts down, raise `ClientClosed` once it is closed."""
+async def in_foreground(client: BaseClient, path: str, kind: GrantKind, loop: Callable[[Runner], Awaitable[T]]) -> T:
+    """Implement a recipe's `run` method. After a stop from outside, only an exception ends the call."""
     client.session.require_own_loop()
-    runner = Runner(path, client.session.grants)
-    result = await runner.supervise(loop)
-    if result is not None:
-        return result.value
+    admission = client.session.admission
+    admission.refuse_work_after_shutdown(path)
 
-    with client.session.states.until_closed(), client.session.grants.waiting_for_work():
-        await anyio.sleep_forever()
-    raise AssertionError("only an exception ends the wait")
+    runner = Runner(path, client.session.grants, kind)
+    result = await runner.supervise(loop)
+    if result is None:
+        with client.session.states.until_closed(), admission.waiting_for_work(path):
+            await admission.wait_for_cancellation(runner.outer_grants)
+    return result.value
 
 
 def in_background(
-    client: BaseClient, path: str, loop: Callable[[Runner], Awaitable[object]]
+    client: BaseClient, path: str, kind: GrantKind, loop: Callable[[Runner], Awaitable[object]]
 ) -> AbstractAsyncContextManager[None]:
     """Implement a recipe's `running` method: return a scope that calls `loop` again after each error."""
 
@@ -72,7 +74,7 @@ def in_background(
     async def scope() -> AsyncIterator[None]:
         if client.session.is_closed:
             raise ClientClosed(definite=True)
-        runner = Runner(path, client.session.grants)
+        runner = Runner(path, client.session.grants, kind)
         client.session.start_soon(run, runner)
         try:
             yield

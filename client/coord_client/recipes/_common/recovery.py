@@ -1,6 +1,6 @@
 """Reads and deletions for recipes that stay correct if the session or the znode changes in the meantime."""
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Final, TypeVar
 
@@ -8,6 +8,7 @@ import anyio
 
 from coord_client._grants.blocks import shield_deletion
 from coord_client._operations.base_client import BaseClient
+from coord_client._runtime.concurrency import for_each
 from coord_client._runtime.logs import log
 from coord_client._runtime.retry import retry_forever
 from coord_client._session.session_state import SessionState
@@ -38,6 +39,21 @@ async def delete_eventually(client: BaseClient, delete: Callable[[], Awaitable[N
     finally:
         if not is_done:  # there is no connection, or the attempt has failed, timed out or been cancelled
             client.session.start_soon(_keep_deleting, client, delete)
+
+
+async def delete_together(client: BaseClient, deletions: Sequence[Callable[[], Awaitable[None]]]) -> None:
+    """Run functions that are based on `delete_eventually` concurrently, so that their requests share a commit."""
+    if client.session.is_closed:
+        return
+    ended = anyio.Event()
+
+    async def delete_all() -> None:
+        await for_each(deletions, lambda delete: delete())
+        ended.set()
+
+    client.session.start_soon(delete_all)  # no cancellation of the caller may skip a deletion
+    with shield_deletion():
+        await ended.wait()
 
 
 async def _keep_deleting(client: BaseClient, delete: Callable[[], Awaitable[None]]) -> None:

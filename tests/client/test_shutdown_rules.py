@@ -1,0 +1,362 @@
+"""What may begin during a graceful shutdown, how its waits end, and what it logs. All signals are real."""
+
+import asyncio
+import random
+import signal
+import threading
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager, closing
+from http.client import HTTPConnection
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import anyio
+import pytest
+
+from coord_client import Client, ClientClosed, Grant, LockLost, WaitTimeout, connect, stop_on_signals, sync
+from tests.client.backends import backend_of, on_asyncio, on_both_backends
+from tests.client.inline_server import InlineServer
+from tests.client.opening import client_of
+from tests.waiting import WAIT_TIMEOUT
+
+
+async def terminate() -> None:
+    """Send SIGTERM, and wait for the cancellation."""
+    signal.raise_signal(signal.SIGTERM)
+    await anyio.sleep_forever()
+
+
+async def hold_lock(client: Client, seconds: float) -> None:
+    async with client.lock("/busy", grace_period=10):
+        await anyio.sleep(seconds)
+
+
+@asynccontextmanager
+async def during_shutdown(client: Client) -> AsyncIterator[None]:
+    """Run a block while a shutdown waits 5 s for another task."""
+    async with stop_on_signals(client), anyio.create_task_group() as tasks:
+        tasks.start_soon(hold_lock, client, 7)
+        await anyio.sleep(1)
+        signal.raise_signal(signal.SIGTERM)
+        await anyio.sleep(1)
+        yield
+
+
+async def take_item(client: Client) -> None:
+    async with client.queue("/jobs").take():
+        pass
+
+
+async def run_periodically(client: Client) -> None:
+    while True:
+        async with client.once_per("/report", 60, wait=True):
+            pass
+
+
+WaitForWork = Callable[[Client], Awaitable[object]]
+WAITS: dict[str, WaitForWork] = {
+    "queue.run": lambda client: client.queue("/jobs").run(Grant.wait_for_stop),
+    "election.run": lambda client: client.election("/leader").run(Grant.wait_for_stop),
+    "partitions.run": lambda client: client.partitions("/group", [0]).run(Grant.wait_for_stop),
+    "take": take_item,
+    "once_per": run_periodically,
+}
+for_each_wait = pytest.mark.parametrize("wait", WAITS.values(), ids=WAITS)
+
+
+@on_both_backends
+async def test_lock_inside_a_leader_is_not_told_to_stop() -> None:
+    async def lead(leadership: Grant) -> None:
+        async with client.lock("/early", grace_period=10) as early:
+            await leadership.wait_for_stop()
+            async with client.lock("/late", grace_period=10) as late:
+                seen.extend([early.should_stop(), late.should_stop()])
+
+    seen = list[bool]()
+    async with client_of(InlineServer()) as client, client.election("/leader").running(lead):
+        await anyio.sleep(1)
+
+    assert seen == [False, False]
+
+
+@on_both_backends
+async def test_timeouts_during_a_shutdown_name_the_shutdown() -> None:
+    refusals = 0
+    async with client_of(InlineServer()) as client:
+        await client.queue("/jobs").put(b"")
+        lease = client.lock("/leased", timeout=0, grace_period=1).lease("ann")
+        await lease.acquire(ttl=60)
+
+        async with during_shutdown(client):
+            for block in (
+                client.lock("/a", timeout=0, grace_period=1),
+                client.lock_all("/a", "/b", timeout=1, grace_period=1),
+                lease.take_over(),
+                client.queue("/jobs").take(timeout=0),
+                client.once_per("/report", 60, wait=True, timeout=0),
+            ):
+                with pytest.raises(WaitTimeout, match="graceful shutdown"):
+                    await block.__aenter__()
+                refusals += 1
+
+        assert refusals == 5
+        assert await client.lock("/a").contenders() == []
+        await lease.renew(60)
+
+
+@on_both_backends
+async def test_work_that_has_begun_with_acquire_can_take_another_lock() -> None:
+    async with client_of(InlineServer()) as client:
+        async with stop_on_signals(client):
+            first = await client.lock("/a", grace_period=10).acquire()
+            signal.raise_signal(signal.SIGTERM)
+            await first.wait_for_stop()
+            async with client.lock("/b", grace_period=10):
+                await client.create("/done")
+            first.release()
+
+        assert await client.exists("/done")
+
+
+@on_both_backends
+async def test_finally_clause_takes_a_lock_at_once() -> None:
+    async with client_of(InlineServer()) as client:
+        async with stop_on_signals(client):
+            try:
+                await terminate()
+            finally:
+                with anyio.CancelScope(shield=True):
+                    async with client.lock("/a", timeout=0, grace_period=1):
+                        await client.create("/saved")
+
+        assert await client.exists("/saved")
+
+
+@on_asyncio
+async def test_waiter_does_not_begin_while_the_cancellation_is_on_its_way_to_its_task() -> None:
+    async def transfer() -> None:
+        async with client.lock("/a", grace_period=10):
+            pytest.fail("the block has begun")
+
+    async with client_of(InlineServer()) as client, during_shutdown(client), asyncio.TaskGroup() as tasks:
+        tasks.create_task(transfer())
+        try:
+            await anyio.sleep_forever()
+        finally:
+            await asyncio.sleep(0.5)
+
+
+@on_asyncio
+async def test_request_that_a_finally_clause_waits_for_gets_its_lock() -> None:
+    async with client_of(InlineServer()) as client, during_shutdown(client):
+        request = asyncio.create_task(hold_lock(client, 1))
+        try:
+            await anyio.sleep_forever()
+        finally:
+            await request
+
+    assert not request.cancelled()
+
+
+@for_each_wait
+@on_asyncio
+async def test_task_group_around_the_block_ends_without_an_error_on_asyncio(wait: WaitForWork) -> None:
+    async def work() -> None:
+        await wait(client)
+
+    async with (
+        asyncio.timeout(7),
+        client_of(InlineServer()) as client,
+        asyncio.TaskGroup() as tasks,
+        stop_on_signals(client),
+    ):
+        worker = tasks.create_task(work())
+        await asyncio.sleep(1)
+        await terminate()
+
+    assert worker.cancelled()
+
+
+@for_each_wait
+@pytest.mark.usefixtures("autojump_clock")
+async def test_task_outside_the_block_gets_an_error_on_trio(wait: WaitForWork) -> None:
+    async def work() -> None:
+        with anyio.fail_after(7), pytest.raises(ClientClosed, match="inside the block of stop_on_signals"):
+            await wait(client)
+
+    async with client_of(InlineServer()) as client, anyio.create_task_group() as tasks, stop_on_signals(client):
+        tasks.start_soon(work)
+        await anyio.sleep(1)
+        await terminate()
+
+
+@for_each_wait
+@on_asyncio
+async def test_wait_for_work_after_the_block_raises_at_once(wait: WaitForWork) -> None:
+    async with client_of(InlineServer()) as client:
+        async with stop_on_signals(client):
+            await terminate()
+
+        with anyio.fail_after(1), pytest.raises(ClientClosed, match="graceful shutdown"):
+            await wait(client)
+
+
+@on_asyncio
+async def test_consumer_that_outlives_its_stopped_leader_raises() -> None:
+    async with client_of(InlineServer()) as client:
+        async with client.election("/leader") as leadership:
+            consumer = asyncio.create_task(client.queue("/jobs").run(Grant.wait_for_stop))
+            await asyncio.sleep(1)
+            leadership.release()
+
+        with pytest.raises(LockLost, match="/leader"):
+            await asyncio.wait_for(consumer, 1)
+
+
+@pytest.mark.parametrize(("grace_period", "warnings"), [(0, 0), (1, 1), (3, 0)])
+@pytest.mark.parametrize("style", ["block", "acquire", "run"])
+@on_asyncio
+async def test_work_that_outlasts_its_grace_period_is_logged(
+    style: str, grace_period: int, warnings: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def work(_: Grant) -> None:
+        signal.raise_signal(signal.SIGTERM)
+        await asyncio.sleep(1.5)
+
+    async with client_of(InlineServer()) as client, stop_on_signals(client):
+        election = client.election("/leader", grace_period=grace_period)
+        if style == "run":
+            await election.run(work)
+        elif style == "block":
+            async with election as leadership:
+                await work(leadership)
+        else:
+            try:
+                await work(await election.acquire())
+            finally:
+                await election.release()
+
+    assert len(caplog.messages) == caplog.text.count("cutting off the unfinished work on </leader") == warnings
+
+
+@on_asyncio
+async def test_close_logs_the_holders_that_it_cuts_off(caplog: pytest.LogCaptureFixture) -> None:
+    async with client_of(InlineServer()) as client:
+        holder = asyncio.create_task(hold_lock(client, 60))
+        await asyncio.sleep(1)
+
+    with pytest.raises(LockLost):
+        await holder
+    assert "closing the client cuts off the holders of </busy" in caplog.text
+
+
+@pytest.mark.e2e
+@pytest.mark.ci
+@pytest.mark.parametrize("seed", range(20))
+def test_shutdown_of_a_busy_service_cuts_no_transfer(seed: int, coord_address: str) -> None:
+    async def transfer_repeatedly(client: Client) -> None:
+        while True:
+            source, target = rng.sample(range(8), 2)
+            async with client.lock_all(f"/accounts/{source}", f"/accounts/{target}", timeout=30, grace_period=10):
+                steps.append("debit")
+                if steps.count("debit") == 10:
+                    signal.raise_signal(signal.SIGTERM)
+                await anyio.sleep(rng.uniform(0.005, 0.06))
+                steps.append("credit")
+
+    async def main() -> None:
+        async with connect(coord_address) as client, stop_on_signals(client), anyio.create_task_group() as tasks:
+            for _ in range(8):
+                tasks.start_soon(transfer_repeatedly, client)
+
+    rng = random.Random(seed)
+    steps = list[str]()
+    anyio.run(main, backend=backend_of(seed))
+
+    assert steps.count("credit") == steps.count("debit")
+
+
+# Threads.
+
+
+@pytest.mark.e2e
+def test_ctrl_c_ends_a_sleeping_leader_at_once(coord_address: str) -> None:
+    with sync.connect(coord_address) as client, sync.stop_on_signals(client), client.election("/leader"):
+        signalled_at = time.monotonic()
+        signal.raise_signal(signal.SIGINT)
+        time.sleep(WAIT_TIMEOUT)
+
+    assert time.monotonic() - signalled_at < 3
+
+
+@pytest.mark.e2e
+def test_main_thread_begins_no_block_that_would_be_cut(coord_address: str) -> None:
+    def lead(leadership: sync.Leadership) -> None:
+        signal.raise_signal(signal.SIGTERM)
+        leadership.wait_for_stop()
+        stopping.set()
+        with client.lock("/step", grace_period=10) as held:
+            time.sleep(0.3)
+            steps.append(f"leader's lock should stop: {held.should_stop()}")
+
+    stopping = threading.Event()
+    steps = list[str]()
+    with sync.connect(coord_address) as client, sync.stop_on_signals(client), client.election("/leader").running(lead):
+        for _ in range(3000):  # the signal's handler runs only when the main thread wakes up
+            if stopping.wait(0.01):
+                break
+        with client.lock("/transfer", grace_period=10):
+            steps.append("transfer has begun")
+
+    assert steps == ["leader's lock should stop: False"]
+
+
+@pytest.mark.e2e
+def test_stopped_run_inside_a_thread_does_not_return(coord_address: str) -> None:
+    def export(leadership: sync.Leadership) -> None:
+        signal.raise_signal(signal.SIGTERM)
+        leadership.wait_for_stop()
+
+    def lead(_: sync.Leadership) -> None:
+        client.election("/exporter").run(export)
+        client.create("/published")
+
+    with sync.connect(coord_address) as client:
+        with sync.stop_on_signals(client):
+            client.election("/leader", grace_period=0.3).run(lead)
+
+        assert not client.exists("/published")
+        with pytest.raises(ClientClosed, match="graceful shutdown"):
+            client.election("/leader").run(lead)
+
+
+@pytest.mark.e2e
+@pytest.mark.parametrize("grace_period", [0, 10])
+def test_threaded_web_server_finishes_the_requests_that_it_has_accepted(grace_period: int, coord_address: str) -> None:
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            all_accepted.wait(WAIT_TIMEOUT)
+            with client.lock("/stock", timeout=WAIT_TIMEOUT, grace_period=grace_period) as held:
+                if not held.should_stop():
+                    signal.raise_signal(signal.SIGTERM)
+                held.wait_for_stop(WAIT_TIMEOUT)
+                time.sleep(0.05)
+                client.transaction(held.fence(), sync.Create(self.path))
+            self.send_response(200)
+            self.end_headers()
+
+    def get(number: int) -> int:
+        with closing(HTTPConnection("127.0.0.1", server.server_port, timeout=WAIT_TIMEOUT)) as connection:
+            connection.request("GET", f"/order-{number}")
+            return connection.getresponse().status
+
+    all_accepted = threading.Barrier(6)
+    server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+    server.daemon_threads = False
+    with ThreadPoolExecutor(6) as browsers:
+        statuses = browsers.map(get, range(6))
+        with sync.connect(coord_address) as client, server, sync.stop_on_signals(client):
+            server.serve_forever(poll_interval=0.01)
+
+    assert list(statuses) == [200] * 6
