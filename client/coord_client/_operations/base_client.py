@@ -39,6 +39,7 @@ from coord_protocol.errors import (
     NoAuth,
     NodeExists,
     NoNode,
+    NotReadOnly,
     RequestTooLarge,
 )
 from coord_protocol.extensions import PutTTLRequest
@@ -598,9 +599,12 @@ class BaseClient:
             return
 
         server_path = self.session.chroot.to_server(path)
-        await self.session.call(
-            Request(OpCode.SYNC, SyncRequest(server_path).encode(), server_path, is_repeatable=True)
-        )
+        request = Request(OpCode.SYNC, SyncRequest(server_path).encode(), server_path, is_repeatable=True)
+        try:
+            await self.session.call(request)
+        except NotReadOnly:
+            if at_least is None or not self._has_seen(at_least):  # even a refusal shows the server's zxid
+                raise
         if at_least is None or self._has_seen(at_least):
             return
 
@@ -701,7 +705,7 @@ class BaseClient:
         self.session.require_own_loop()
         await self.session.require_extensions(f"{path}: this watch needs coord's servers")
         if after == "now":
-            await self.sync(path)
+            await sync_unless_read_only(self, path, has_cached_data=False)
             after = self.position()
         else:
             await self.sync(path, at_least=after)  # raises an error for a zxid that this cluster has not reached
@@ -712,6 +716,19 @@ class BaseClient:
         await reader.fetch()  # so that entering the block raises the first page's errors, such as `HistoryCompacted`
         with closing(ChangeStream(self.session, path, reader)) as stream:
             yield stream
+
+
+async def sync_unless_read_only(client: BaseClient, path: str, *, has_cached_data: bool) -> None:
+    """Call `sync`, but make do with the state of a server that has no quorum.
+
+    A caller that `has_cached_data` must not go back in time. It gets `NotReadOnly` from a server that lags behind.
+    """
+    try:
+        await client.sync(path)
+    except NotReadOnly:
+        is_server_behind = client.session.last_zxid < client.session.lineage.zxid
+        if has_cached_data and is_server_behind:
+            raise
 
 
 async def send_create(

@@ -70,7 +70,7 @@ class ChildPages:
         if self._before is None:  # there is only one page
             return names
 
-        with suppress(NotReadOnly):  # a read-only server refuses readChildren, but it applies no multi either
+        with suppress(NotReadOnly):  # a read-only server may refuse readChildren, but it applies no multi either
             ordered_names = await self._read_by_name()
             if ordered_names is not None:
                 return ordered_names

@@ -29,7 +29,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar
 
 import anyio
 
-from coord_client._operations.base_client import BaseClient
+from coord_client._operations.base_client import BaseClient, sync_unless_read_only
 from coord_client._runtime.callbacks import call_application
 from coord_client._runtime.event_loop import Mailbox
 from coord_client._runtime.logs import log
@@ -149,7 +149,8 @@ class ConfigCache(Generic[T]):
     def is_live(self) -> bool:
         """Whether `value` is following the znode's changes. It does once the znode was read on the current connection.
 
-        This is also False after the process was paused for so long that the session may have expired.
+        This is also False at a server without a quorum, and after the process was paused for so long that the session
+        may have expired.
         """
         session = self._client.session
         session.require_own_loop()
@@ -279,8 +280,9 @@ class ConfigCache(Generic[T]):
 
                     transport = session.transport
                     zxid = session.seen_zxid
-                    if transport is not self._transport:
-                        await self._client.sync(self.path)  # the new server may lag behind the value that we have
+                    if transport is not self._transport:  # the new server may lag behind the value that we have
+                        has_cached_data = self._transport is not None
+                        await sync_unless_read_only(self._client, self.path, has_cached_data=has_cached_data)
                     result = await self._fetch()
 
                     # If the connection has changed during the read, discard the result and read again.
@@ -298,12 +300,13 @@ class ConfigCache(Generic[T]):
 
     def _store(self, result: Znode | NoNode | NoAuth) -> None:
         """Publish the result of a read, if it differs from the previous result."""
+        is_live = not self._client.is_read_only
         if isinstance(result, NoAuth):
             self._on_unreadable(result)
         elif isinstance(result, NoNode):
-            self._on_missing()
+            self._on_missing(is_live)
         else:
-            self._on_found(result)
+            self._on_found(result, is_live)
 
     def _on_unreadable(self, error: NoAuth) -> None:
         self._znode = None
@@ -313,33 +316,33 @@ class ConfigCache(Generic[T]):
             log.warning("%s: keeping the last value: the ACL does not let this client read the znode", self.path)
             self._publish(self._state._replace(refused=RejectedData(b"", None, error), is_live=False))
 
-    def _on_missing(self) -> None:
+    def _on_missing(self, is_live: bool) -> None:
         """Fall back to the default, or keep the last value if there is no default."""
         existed = self._znode is not None
         self._znode = None
-        if existed or not self._state.is_live:
+        if existed or self._state.refused is not None or self._state.is_live != is_live:
             value = self._state.value if self._default is ... else self._default
-            self._publish(ConfigState(value, None, None, is_live=True))
+            self._publish(ConfigState(value, None, None, is_live=is_live))
 
-    def _on_found(self, znode: Znode) -> None:
-        """Publish a new version of the znode. If the version is already known, only mark the value as live again."""
+    def _on_found(self, znode: Znode, is_live: bool) -> None:
+        """Publish a new version of the znode. If the version is already known, only update `is_live`."""
         previous = self._znode
         self._znode = znode
         if previous is None or previous.data != znode.data or previous.stat.mzxid != znode.stat.mzxid:
-            self._publish(self._parse_state(znode))
-        elif not self._state.is_live:
-            self._publish(self._state._replace(is_live=True))
+            self._publish(self._parse_state(znode, is_live))
+        elif self._state.is_live != is_live:
+            self._publish(self._state._replace(is_live=is_live))
 
-    def _parse_state(self, znode: Znode) -> ConfigState[T]:
+    def _parse_state(self, znode: Znode, is_live: bool) -> ConfigState[T]:
         """Return the state for a new version of the znode."""
         data, stat = znode
         try:
-            return ConfigState(call_application(self._parse, data), stat, None, is_live=True)
+            return ConfigState(call_application(self._parse, data), stat, None, is_live=is_live)
         except Exception as error:  # `parse` may raise anything for invalid data
             error_type = type(error).__name__  # the error's text may quote the data, which may be secret
             message = "%s: ignored version %d, which cannot be parsed: %s; `config.refused.error` has the reason"
             log.warning(message, self.path, stat.version, error_type)
-            return self._state._replace(refused=RejectedData(data, stat, error), is_live=True)
+            return self._state._replace(refused=RejectedData(data, stat, error), is_live=is_live)
 
     def _mark_stale(self) -> None:
         if self._state.is_live:

@@ -224,13 +224,20 @@ class Dispatcher:
 
         # Status-only connections are in this phase too, but may send only the requests that need no session.
         if operation.works_without_session or not connection.caller.is_status_only:
-            if operation.works_without_quorum or opcode in self._backends:
+            if self._works_without_quorum(operation, frame) or opcode in self._backends:
                 return None
             if operation.kind is Kind.WRITE and (backend := context.mounted.backend_for_write(operation, frame)):
                 return context.write_to_backend(backend, operation, connection, xid, frame)
         context.touch(connection)
         context.reply.reply_to(connection, operation, xid, frame).fail(Code.NOT_READ_ONLY)
         return SLOW
+
+    def _works_without_quorum(self, operation: Operation, frame: bytes) -> bool:
+        policies = self._machine.indexes.policies
+        if operation.works_without_quorum and operation.shows_other_subtrees and policies is not None:
+            # Only the backend of the request's own path would refuse it, and not the backends below that path.
+            return not any(policies.forbids_stale_reads_below(path) for path in operation.paths(frame))
+        return operation.works_without_quorum
 
     def _serve_control(self, operation: Operation, connection: Connection, xid: int, frame: bytes) -> Served:
         """Call a handler that replies whenever it is ready."""

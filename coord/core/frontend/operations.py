@@ -152,9 +152,19 @@ def _read(
     )
 
 
-def _read_below(opcode: OpCode, record: type[Record], reply_size: ReplySize) -> Operation:
+def _read_below(
+    opcode: OpCode, record: type[Record], reply_size: ReplySize, *, works_without_quorum: bool = False
+) -> Operation:
     """Return the row of a read whose reply has the data of znodes below its path."""
-    return Operation(opcode, Kind.READ, record, _first_path, reply_size=reply_size, shows_other_subtrees=True)
+    return Operation(
+        opcode,
+        Kind.READ,
+        record,
+        _first_path,
+        reply_size=reply_size,
+        shows_other_subtrees=True,
+        works_without_quorum=works_without_quorum,
+    )
 
 
 def _write(opcode: OpCode, record: type[Record], permission: int) -> Operation:
@@ -220,9 +230,10 @@ _ROWS: Final = (
     _read(OpCode.CHECK_WATCHES, requests.CheckWatchesRequest, reply_size=ReplySize.SMALL),
     Operation(OpCode.SET_WATCHES, Kind.CONTROL, requests.SetWatches, runs_alone=True, works_without_quorum=True),
     Operation(OpCode.SET_WATCHES2, Kind.CONTROL, requests.SetWatches2, runs_alone=True, works_without_quorum=True),
-    # Without a quorum, a server cannot know which changes it may show (`coord.core.frontend.subtrees.gates`).
-    _read_below(OpCode.READ_CHANGES, extensions.ReadChangesRequest, ReplySize.CHANGES),
-    _read_below(OpCode.READ_CHILDREN, extensions.ReadChildrenRequest, ReplySize.PAGE_WITH_DATA),
+    _read_below(OpCode.READ_CHANGES, extensions.ReadChangesRequest, ReplySize.CHANGES, works_without_quorum=True),
+    _read_below(
+        OpCode.READ_CHILDREN, extensions.ReadChildrenRequest, ReplySize.PAGE_WITH_DATA, works_without_quorum=True
+    ),
     _read_below(OpCode.READ_HISTORY, extensions.ReadHistoryRequest, ReplySize.UNKNOWN),
     Operation(OpCode.ERASE_HISTORY, Kind.WRITE, extensions.EraseHistoryRequest, is_audited=True, needs_operator=True),
     # The connection and its session.

@@ -44,6 +44,7 @@ from coord_protocol.errors import (
     NoAuth,
     NoLease,
     NoNode,
+    NotReadOnly,
     QuotaExceeded,
     RequestTooLarge,
     SessionExpired,
@@ -106,7 +107,7 @@ class Contender(NamedTuple):
     znode: str
     session_id: int
     remaining: float | None = None
-    """Seconds until the holder's lease expires, accurate to about 1 s; None unless a lease holds the lock."""
+    """Seconds until the holder's lease expires, accurate to about 1 s; None without a lease, or without a quorum."""
 
     @property
     def is_reader(self) -> bool:
@@ -507,6 +508,10 @@ async def _read_znode(client: BaseClient, znode: str) -> Contender:
         if stat.version == 0 or not stat.ephemeral_owner or not client.session.has_extensions:
             return contender
 
-        with suppress(NoLease):  # the znode was deleted or taken over between the two requests: read it again
+        try:
             info = await read_lease(client.session, stat.ephemeral_owner, with_znodes=False)
-            return contender._replace(remaining=info.remaining_ms / 1000) if info.kind == "lease" else contender
+        except NoLease:
+            continue  # the znode was deleted or taken over between the two requests
+        except NotReadOnly:
+            return contender  # only a quorum knows the remaining time
+        return contender._replace(remaining=info.remaining_ms / 1000) if info.kind == "lease" else contender

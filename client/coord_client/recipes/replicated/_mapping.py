@@ -125,11 +125,12 @@ class Replicated(Generic[V]):
         """Whether the replica is following changes, so that it gets each change as soon as its server has it.
 
         This is False while the client is disconnected, and until the replica has caught up with the changes that it has
-        missed. It is also False after the process was paused for so long that the session may have expired.
+        missed. It is also False at a server without a quorum, and after the process was paused for so long that the
+        session may have expired.
         """
         session = self._client.session
         session.require_own_loop()
-        if self._client.state is not SessionState.CONNECTED or session.is_closed:
+        if self._client.state is not SessionState.CONNECTED or session.is_closed or session.is_read_only:
             return False
         if not self._committer.replica.is_caught_up or self._committer.failure is not None:
             return False

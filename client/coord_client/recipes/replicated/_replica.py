@@ -19,7 +19,7 @@ from typing import Final
 
 import anyio
 
-from coord_client._operations.base_client import BaseClient
+from coord_client._operations.base_client import BaseClient, sync_unless_read_only
 from coord_client._operations.changes import TransactionReader
 from coord_client._runtime.logs import log
 from coord_client._runtime.retry import RETRY_PAUSE, retry_forever
@@ -87,6 +87,7 @@ class MappingReplica:
         self.moment = Moment(self._server_path)
         self.lineage = self._session.lineage
         """The lineage to which `moment` belongs."""
+        self._has_ever_loaded = False
         self._reader: TransactionReader | None = None
         """Reads the changes after `moment`; None if a load is necessary."""
         self._budget: int | None = None
@@ -218,7 +219,7 @@ class MappingReplica:
         await session.require_extensions(f"{self._path}: replicated state needs coord's servers")
         expiries = session.lifetime.expiries
         lineage = session.lineage
-        await self._client.sync(self._path)
+        await sync_unless_read_only(self._client, self._path, has_cached_data=self._has_ever_loaded)
 
         # After each page of records, replay the changes so far, so that all pages end up at the same moment.
         reader = TransactionReader(session, self._server_path, session.last_zxid, is_recursive=True)
@@ -239,6 +240,7 @@ class MappingReplica:
         old_moment = self.moment
         self.moment = moment
         self.lineage = lineage
+        self._has_ever_loaded = True
         self._reader = reader
         self._on_changed(moment.differences(old_moment))
 

@@ -190,6 +190,13 @@ class Policies:
             return bool(self.chains)
         return self.is_in_chain(path) or any(policy.is_chain for policy in self._below.get(path, ()))
 
+    def forbids_stale_reads_below(self, path: str) -> bool:
+        """Return whether a chain subtree or a linearizable subtree begins below a znode."""
+        if path == "/":
+            return bool(self.chains) or SubtreeConsistency.LINEARIZABLE in self.reads.values()
+        below = self._below.get(path, ())
+        return any(policy.is_chain or policy.reads is SubtreeConsistency.LINEARIZABLE for policy in below)
+
     def has_writes_outside_log(self, path: str) -> bool:
         """Return whether clients can see a write to a znode or to its descendants before the log contains the write."""
         if path == "/":

@@ -1,0 +1,103 @@
+"""The recipes that only read work at a read-only server, and report that their data is not live."""
+
+import pytest
+import trio
+
+import coord
+from coord.admin import Admin
+from coord_client import Client, NotReadOnly
+
+
+async def connect_writer(world: coord.SimulatedWorld) -> Client:
+    writer = await world.connect()
+    await Admin(writer).set_policy("/limits", "reads=any")
+    await writer.put("/limits/mails", b"1", make_parents=True)
+    return writer
+
+
+async def lose_quorum(world: coord.SimulatedWorld) -> None:
+    await trio.sleep(1)
+    world.kill(1)
+    world.kill(2)
+    await trio.sleep(5)
+
+
+@pytest.mark.parametrize("wait", [True, False])
+async def test_caches_and_watches_start_without_a_quorum_and_follow_its_return(wait: bool) -> None:
+    async with coord.simulated(seed=1) as world:
+        writer = await connect_writer(world)
+        await lose_quorum(world)
+        client = await world.connect(read_only=True, wait=wait)
+
+        async with (
+            client.config("/limits/mails", int, default=-1) as config,
+            client.config("/limits/missing", int, default=-1) as missing,
+            client.replicated("/limits", int) as limits,
+            client.watch("/limits/mails") as changes,
+        ):
+            with pytest.raises(NotReadOnly):
+                await limits.set("mails", 7)
+            await trio.sleep(11)
+            assert (config.value, missing.value, limits["mails"]) == (1, -1, 1)
+            assert (config.is_live, missing.is_live, limits.is_live) == (False, False, False)
+
+            world.start(1)
+            await trio.sleep(5)
+            await writer.put("/limits/mails", b"2")
+            change_set = await anext(changes)
+            await trio.sleep(1)
+
+            assert (config.value, limits["mails"], change_set.events[0].data) == (2, 2, b"2")
+            assert (config.is_live, missing.is_live, limits.is_live) == (True, True, True)
+
+
+async def test_other_recipes_read_without_a_quorum() -> None:
+    async with coord.simulated(seed=1) as world:
+        writer = await connect_writer(world)
+        position = writer.position()
+        await writer.election("/primary").lease("db-7").acquire(ttl=600)
+        await writer.counter("/visits", ttl=600).add(3)
+        await writer.queue("/jobs").put(b"")
+        await lose_quorum(world)
+        client = await world.connect(read_only=True)
+
+        async with client.watch("/visits", after=position) as changes:
+            assert (await anext(changes)).events[-1].data == b"3"
+        async with client.election("/primary").watch_leader() as leaders:
+            leader = await anext(leaders)
+        assert leader is not None
+        assert (leader.name, leader.remaining) == ("db-7", None)
+        assert await client.lock("/primary").holders() == await client.lock("/primary").contenders() == [leader]
+        assert await client.counter("/visits").value() == 3
+        assert await client.queue("/jobs").size() == 1
+
+
+@pytest.mark.parametrize("policy", ["reads=linearizable", "kind=chain"])
+async def test_recipes_show_no_stale_data_of_a_subtree_that_forbids_it(policy: str) -> None:
+    async with coord.simulated(seed=1) as world:
+        writer = await connect_writer(world)
+        await Admin(writer).set_policy("/shop/prices", policy)
+        await lose_quorum(world)
+        client = await world.connect(read_only=True)
+
+        for path in ("/", "/shop", "/shop/prices"):
+            for recipe in (client.replicated(path, int), client.watch(path, recursive=True)):
+                with pytest.raises(NotReadOnly):
+                    await recipe.__aenter__()
+
+
+async def test_caches_do_not_go_back_in_time_at_a_lagging_server() -> None:
+    async with coord.simulated(seed=1) as world:
+        await connect_writer(world)
+        await trio.sleep(1)
+        world.partition([3], [1, 2])
+        client = await world.connect(read_only=True)
+        await trio.sleep(30)
+        await client.put("/limits/mails", b"2")
+
+        async with client.config("/limits/mails", int) as config, client.replicated("/limits", int) as limits:
+            await lose_quorum(world)
+            await trio.sleep(30)
+
+            assert (await client.get("/limits/mails")).data == b"1"
+            assert (config.value, limits["mails"]) == (2, 2)
