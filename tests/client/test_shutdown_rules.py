@@ -107,16 +107,52 @@ async def test_timeouts_during_a_shutdown_name_the_shutdown() -> None:
 
 @on_both_backends
 async def test_work_that_has_begun_with_acquire_can_take_another_lock() -> None:
+    async def step() -> None:
+        async with client.lock("/b", grace_period=10) as second:
+            assert not second.should_stop()
+            await client.create("/done")
+
     async with client_of(InlineServer()) as client:
         async with stop_on_signals(client):
             first = await client.lock("/a", grace_period=10).acquire()
             signal.raise_signal(signal.SIGTERM)
             await first.wait_for_stop()
-            async with client.lock("/b", grace_period=10):
-                await client.create("/done")
+            async with anyio.create_task_group() as tasks:
+                tasks.start_soon(step)
             first.release()
 
         assert await client.exists("/done")
+
+
+@on_both_backends
+async def test_lock_that_outlives_its_leader_is_told_to_stop() -> None:
+    async def save_at_stop() -> None:
+        async with client.lock("/a", grace_period=10) as held:
+            await held.wait_for_stop()
+            await client.create("/saved")
+
+    async def lead(leadership: Grant) -> None:
+        tasks.start_soon(save_at_stop)
+        await anyio.sleep(1)
+        signal.raise_signal(signal.SIGTERM)
+        await leadership.wait_for_stop()
+
+    async with client_of(InlineServer()) as client:
+        async with stop_on_signals(client), anyio.create_task_group() as tasks:
+            await client.election("/leader").run(lead)
+
+        assert await client.exists("/saved")
+
+
+@on_both_backends
+async def test_shutdown_does_not_wait_out_the_grace_period_of_finished_inner_work() -> None:
+    async def lead(_: Grant) -> None:
+        signal.raise_signal(signal.SIGTERM)
+        await anyio.sleep(1)
+
+    with anyio.fail_after(6):
+        async with client_of(InlineServer()) as client, stop_on_signals(client), client.lock("/a", grace_period=5):
+            await client.election("/leader").run(lead)
 
 
 @on_both_backends
@@ -310,6 +346,20 @@ def test_main_thread_begins_no_block_that_would_be_cut(coord_address: str) -> No
             steps.append("transfer has begun")
 
     assert steps == ["leader's lock should stop: False"]
+
+
+@pytest.mark.e2e
+def test_thread_that_has_begun_with_acquire_can_take_another_lock(coord_address: str) -> None:
+    with sync.connect(coord_address) as client:
+        with sync.stop_on_signals(client):
+            first = client.lock("/a", grace_period=10).acquire()
+            signal.raise_signal(signal.SIGTERM)
+            first.wait_for_stop()
+            with client.lock("/b", timeout=0, grace_period=10):
+                client.create("/done")
+            first.release()
+
+        assert client.exists("/done")
 
 
 @pytest.mark.e2e

@@ -14,7 +14,6 @@ its other tasks, which may be in their grace periods.
 import asyncio
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from math import inf
 from typing import Final, NoReturn
 
 import anyio
@@ -46,9 +45,7 @@ class Admission:
 
     def admits_lock(self, kind: GrantKind, grace_period: float) -> bool:
         """Return whether the caller may begin to hold a lock or a leadership now."""
-        if not grace_period or not self._grants.stop_reaches(kind, current_blocks()):
-            return True
-        if self._is_inside_acquired_work(kind):
+        if not grace_period or not self._grants.stop_reaches(kind, self._grants.find_outer_grants(kind)):
             return True
         if self._find_pending_cancellation() is not None:
             return False
@@ -62,14 +59,6 @@ class Admission:
                 await anyio.sleep_forever()
             else:
                 await grant.wait_for_transition(_compute_cancellation_arrival(grant))
-
-    def _is_inside_acquired_work(self, kind: GrantKind) -> bool:
-        """Return whether the caller is finishing work that it has begun with `acquire`, and that so has no block."""
-        caller = current_holder()
-        for (_, holder), grants in self._grants.holders.items():
-            if holder is caller and any(grant.should_stop() and grant.covers(kind) for grant in grants.values()):
-                return True
-        return False
 
     def _find_pending_cancellation(self) -> GrantState | None:
         """Return a grant whose stop may still cancel the caller, or None."""
@@ -111,12 +100,15 @@ class Admission:
         raise AssertionError("only an exception ends the wait")
 
     @contextmanager
-    def waiting_for_work(self, path: str, until: float = inf) -> Iterator[None]:
-        """Run a wait for work, which `end_waits_for_work` interrupts. `until` is the end of the call's timeout."""
+    def waiting_for_work(self, path: str, *, has_timeout: bool = False) -> Iterator[None]:
+        """Run a wait for work, which `end_waits_for_work` interrupts.
+
+        The interruption is `SystemExit` in a thread, `CancelledError` on asyncio, and `ClientClosed` on trio.
+        """
         block = self._grants.signal_block
         is_after_own_block = block is not None and not block.is_open and block.holder is current_holder()
         if is_after_own_block:  # the main task or thread must not end silently
-            if until == inf:
+            if not has_timeout:
                 self.refuse_work_after_shutdown(path)
             yield
             return
@@ -156,7 +148,7 @@ def _build_refusal(path: str) -> ClientClosed:
 
 
 def _is_cleaning_up() -> bool:
-    """Return whether a stop has already cancelled the caller, through one of the blocks around it."""
+    """Return whether a stop has cancelled a block around the caller, and that cancellation has had time to arrive."""
     return any(outer.now() >= _compute_cancellation_arrival(outer) for outer in current_blocks())
 
 

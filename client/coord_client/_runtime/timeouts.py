@@ -82,7 +82,7 @@ def request_deadline(timeout: float | None, subject: str, *, definite: bool = Tr
         yield deadline
     if scope.cancelled_caught:
         raise OperationTimeout(
-            f"{subject}: no server has answered in {timeout + REPLY_TIMEOUT:.4g} s", definite=definite
+            f"{subject}: no server has answered in {round(timeout + REPLY_TIMEOUT, 2):g} s", definite=definite
         )
 
 
