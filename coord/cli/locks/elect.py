@@ -76,12 +76,11 @@ class RestartBackoff:
     def keeps_failing(self) -> bool:
         return self._quick_exits >= MAX_QUICK_EXITS
 
-    def record_run(self, seconds: float) -> None:
-        """Record that the command has ended after `seconds`."""
-        if seconds >= STABLE_RUN_SECONDS:
-            self._quick_exits = 0
-            self.delay = self._first_delay
-            return
+    def reset(self) -> None:
+        self._quick_exits = 0
+        self.delay = self._first_delay
+
+    def record_quick_exit(self) -> None:
         if self._quick_exits > 0:
             self.delay = min(self.delay * 2, MAX_RESTART_DELAY)
         self._quick_exits += 1
@@ -162,12 +161,17 @@ class ElectionCandidate:
             try:
                 ended = await guarded.run(environment, remaining, kill_after=kill_after, margin=margin)
             finally:  # a long run also resets the backoff if it ends with the loss of the leadership
-                self._backoff.record_run(trio.current_time() - started_at)
+                was_stable = trio.current_time() - started_at >= STABLE_RUN_SECONDS
+                if was_stable:
+                    self._backoff.reset()
             if ended.was_lock_expiring:
                 self._log("the session could not be confirmed in time; the command was stopped")
                 return None
             if self._is_ending:
                 return None
+
+            if not was_stable:
+                self._backoff.record_quick_exit()
             cannot_start = ended.exit_code in (ExitCode.CANNOT_RUN, ExitCode.NOT_FOUND)
             if self._once or cannot_start or self._backoff.keeps_failing:
                 return ended

@@ -110,12 +110,12 @@ def test_leader_that_cannot_start_its_command_makes_way_at_once(shell: Shell, tm
     assert log.read_text().count("elected") == 1
 
 
-def test_long_run_resets_the_backoff() -> None:
+def test_backoff_doubles_until_it_is_reset() -> None:
     backoff = RestartBackoff(20)
     states = []
 
-    for seconds in (0, 59, 0, 0, 60, 0):
-        backoff.record_run(seconds)
+    for record in (*[backoff.record_quick_exit] * 4, backoff.reset, backoff.record_quick_exit):
+        record()
         states.append((backoff.delay, backoff.keeps_failing))
 
     assert states == [(20, False), (40, False), (60, True), (60, True), (20, False), (20, False)]
