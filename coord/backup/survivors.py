@@ -108,7 +108,7 @@ class Losses:
     """The members of the cluster's last known configuration."""
     missing: tuple[MemberId, ...]
     """Members whose directory was not given, or that had lost data and not restored it yet."""
-    is_complete: bool
+    has_majority: bool
     """Whether a majority of the members is present. Writes can still be missing if a directory is an old copy."""
 
 
@@ -140,8 +140,8 @@ def losses(survivors: Sequence[Survivor], machine: Machine) -> Losses:
     # The configuration is empty until all initial members have announced their data directories.
     members = configuration.members or tuple(sorted(machine.members.announced))
     majorities = configuration.majorities if configuration.members else (members,)
-    is_complete = all(2 * sum(member in present for member in voters) > len(voters) for voters in majorities)
-    return Losses(members, tuple([member for member in members if member not in present]), is_complete)
+    has_majority = all(2 * sum(member in present for member in voters) > len(voters) for voters in majorities)
+    return Losses(members, tuple([member for member in members if member not in present]), has_majority)
 
 
 def _find_snapshot_and_log(

@@ -57,16 +57,16 @@ def test_most_up_to_date_survivor_is_chosen(old_cluster: OldCluster, tmp_path: P
 
 
 @pytest.mark.parametrize(
-    ("left", "missing", "is_complete"), [([1], (2, 3), False), ([1, 3], (2,), True), ([2, 4], (1, 3), False)]
+    ("left", "missing", "has_majority"), [([1], (2, 3), False), ([1, 3], (2,), True), ([2, 4], (1, 3), False)]
 )
 def test_losses_name_missing_members(
-    old_cluster: OldCluster, tmp_path: Path, left: list[int], missing: tuple[int, ...], is_complete: bool
+    old_cluster: OldCluster, tmp_path: Path, left: list[int], missing: tuple[int, ...], has_majority: bool
 ) -> None:
     survivors = [Survivor(StoppedFiles(str(old_cluster.member(tmp_path / str(member), member, 30)))) for member in left]
 
     lost = losses(survivors, load(most_up_to_date(survivors)))
 
-    assert (lost.members, lost.missing, lost.is_complete) == ((1, 2, 3), missing, is_complete)
+    assert (lost.members, lost.missing, lost.has_majority) == ((1, 2, 3), missing, has_majority)
 
 
 def test_survivor_that_had_lost_data_is_incomplete(old_cluster: OldCluster, tmp_path: Path) -> None:
@@ -78,7 +78,7 @@ def test_survivor_that_had_lost_data_is_incomplete(old_cluster: OldCluster, tmp_
 
     lost = losses(survivors, load(survivors[0]))
 
-    assert (lost.missing, lost.is_complete) == ((2, 3), False)
+    assert (lost.missing, lost.has_majority) == ((2, 3), False)
 
 
 def test_older_snapshot_and_log_replace_damaged_newest_snapshot(old_cluster: OldCluster, tmp_path: Path) -> None:

@@ -40,11 +40,11 @@ def report_losses(survivors: Sequence[Survivor], best: Survivor, machine: Machin
         click.echo(warning, err=True)
 
     if len(lost.members) == 1:
-        conclusion = _conclude_for_single_server(is_intact=lost.is_complete)
+        conclusion = _conclude_for_single_server(is_intact=lost.has_majority)
     else:
-        conclusion = _conclude_for_cluster(has_majority=lost.is_complete, may_have_unmerged_writes=bool(warnings))
+        conclusion = _conclude_for_cluster(has_majority=lost.has_majority, may_have_unmerged_writes=bool(warnings))
     click.echo(conclusion, err=True)
-    if lost.is_complete:
+    if lost.has_majority:
         click.echo(
             "Acknowledged writes after the last entry are lost if a directory is an old copy or was rolled back,"
             " which this command cannot tell. Check the time of that entry.",
