@@ -17,6 +17,7 @@ from coord_client._profiles.settings import choose_settings
 from coord_client._runtime.event_loop import check_event_loop
 from coord_client._runtime.misuse import checked_scope
 from coord_client._runtime.timeouts import timeout_to_seconds
+from coord_client._session.availability import Availability
 from coord_client._session.chroot import Chroot
 from coord_client._session.client_tasks import client_tasks, wait_for_first_connection
 from coord_client._session.dialing import Dial, dial_tcp
@@ -211,6 +212,8 @@ async def open_client(
     async with client_tasks(session):
         if prefer_near and not status_only and len(host_provider.addresses) > 1:
             session.start_soon(Placement(session).run)
+        if read_only and not status_only:
+            session.start_soon(Availability(session).run)
         client = Client(session=session, default_acl=target.acl)
         if observer is not None:
             session.start_soon(observer, client)

@@ -248,6 +248,9 @@ class ConnectExtension(Record):
 
     `application`: name of the client's application, or "". `is_refused`: whether the client gets no session because its
     certificate is not the current certificate of any application.
+
+    `can_replace_session`: whether the server is in read-only mode, and the session that a status-only handshake has
+    presented with its password owns no znode at `zxid`.
     """
 
     max_request_bytes: int32
@@ -256,6 +259,7 @@ class ConnectExtension(Record):
     is_ready: boolean
     application: ustring = ""
     is_refused: boolean = False
+    can_replace_session: boolean = False
 
 
 class ReadChangesRequest(Record):
@@ -760,7 +764,7 @@ class ConsistencyCheck(IntEnum):
     LINEARIZABLE = 1
     """Wait until the server has applied all writes committed before this request."""
     LEADER = 2
-    """Refuse the request unless this server is the leader (`NotLeader`)."""
+    """Wait as for `LINEARIZABLE`, but refuse the request unless this server is the leader (`NotLeader`)."""
 
 
 class Freshness(Record):

@@ -6,6 +6,7 @@ import pytest
 import trio
 from kazoo.client import KazooClient
 
+from coord.admin import Admin
 from coord.testing.local.cluster import running
 from coord_client import connect
 from coord_protocol.errors import NotReadOnly
@@ -46,6 +47,49 @@ async def test_minority_counts_through_a_crash(tmp_path: Path) -> None:
             with trio.fail_after(20):
                 while await client.crdt.counter("/visits").value() != 112:
                     await trio.sleep(0.05)
+
+
+@pytest.mark.ci
+async def test_running_client_counts_while_the_majority_is_lost_and_returns(tmp_path: Path) -> None:
+    async with running(tmp_path) as cluster, connect(cluster.servers, read_only=True, session_timeout=40) as client:
+        await Admin(client).set_policy("/visits", "kind=crdt type=counter")
+        visits = client.crdt.counter("/visits")
+        acknowledged = 0
+        is_adding = True
+
+        async def keep_adding() -> None:
+            nonlocal acknowledged
+            while is_adding:
+                with trio.fail_after(15):  # far less than the session has left, even on a busy machine
+                    await visits.add(1)
+                acknowledged += 1
+                await trio.sleep(0.005)
+
+        async def wait_for_additions(*, is_read_only: bool) -> None:
+            with trio.fail_after(40):
+                while client.is_read_only != is_read_only:
+                    await trio.sleep(0.05)
+                goal = acknowledged + 100
+                while acknowledged < goal:
+                    await trio.sleep(0.05)
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(keep_adding)
+            await wait_for_additions(is_read_only=False)
+            await cluster.kill(1)
+            await cluster.kill(2)
+            await wait_for_additions(is_read_only=True)
+            await cluster.start(1, 2)
+            await wait_for_additions(is_read_only=False)
+            is_adding = False
+
+        for member in cluster.members:
+            async with connect(cluster.address(member)) as reader:
+                merged = reader.crdt.counter("/visits")
+                with trio.fail_after(20):
+                    while await merged.value() < acknowledged:
+                        await trio.sleep(0.05)
+                assert await merged.value() == acknowledged
 
 
 def test_kazoo_writes_to_crdt_znodes(coord_address: str) -> None:

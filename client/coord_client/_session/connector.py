@@ -61,6 +61,13 @@ _LOOK_UP: Final = ""
 """Stands in for an IP address as the key under which a failed name look-up is recorded."""
 
 
+class Endpoint(NamedTuple):
+    """A server as the host provider has it, and one of its IP addresses."""
+
+    address: Address
+    ip: str
+
+
 class _Step(Enum):
     """Steps of an attempt after the look-up. The value begins the description of a failure."""
 
@@ -195,6 +202,7 @@ class Connector:
         self.host_provider = host_provider
         self._options = options
         self._rng = rng
+        self._preferred_ip: str | None = None
         self._connected_at = -inf
         self._latest_duration = 0.0
         """Seconds that the latest successful attempt took."""
@@ -278,12 +286,19 @@ class Connector:
         address = await self._next_server(pace.max_pause(deadline))
         ips = await self._look_up_ips(address)
         self._rng.shuffle(ips)
+        ips.sort(key=lambda ip: ip != self._preferred_ip)
+        self._preferred_ip = None
 
         servers = len(self.host_provider.addresses) * len(ips)
         for ip in ips:
             attempt = partial(self._attempt, address, ip, do_handshake, pace.timeout(servers))
             head_start = pace.head_start(servers, anyio.current_time(), deadline, is_alone=race.is_empty)
             await race.add(attempt, head_start)
+
+    def prefer(self, endpoint: Endpoint) -> None:
+        """Make the next attempt at this server and IP address."""
+        self.host_provider.prefer(endpoint.address)
+        self._preferred_ip = endpoint.ip
 
     def on_disconnected(self, reason: str) -> None:
         """Record why a connection has ended, and forget the failed attempts before that connection."""
@@ -319,6 +334,14 @@ class Connector:
         if self._options.dial is dial_tcp:
             return await look_up(address.host).resolve(anyio.sleep)
         return LookupResult((address.host,))  # a custom `dial` gets the unresolved name
+
+    async def list_endpoints(self) -> list[Endpoint]:
+        """Return the known IP addresses of all servers."""
+        endpoints = []
+        for address in self.host_provider.addresses:
+            ips, _ = await self.resolve(address)
+            endpoints += [Endpoint(address, ip) for ip in ips]
+        return endpoints
 
     async def _look_up_ips(self, address: Address) -> list[str]:
         """Return the IP addresses to try for a server, and record a failure of its look-up."""

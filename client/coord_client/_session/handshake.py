@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from functools import partial
+from math import inf
 from typing import Final, Protocol
 
 import anyio
@@ -85,6 +86,8 @@ class Handshake:
         """Pairs of authentication scheme and data. Each connection sends them before other requests, SASL first."""
         self.accepts_read_only = accepts_read_only
         """Whether the next connection may be to a server without a quorum."""
+        self.needs_quorum_until = -inf
+        """Time until which servers without a quorum are not accepted, because another server has reported a quorum."""
         self.answer: Connected | None = None
         """The server's answer to the latest successful handshake; None before the first connection."""
         self.refusal: CoordError | None = None
@@ -94,7 +97,8 @@ class Handshake:
         """Return the first message of a connection. `cancel_others` ends the attempts at other servers."""
         lifetime = self._lifetime
         may_have_expired = anyio.current_time() > lifetime.deadline
-        if self.accepts_read_only and lifetime.session_id != NO_SESSION and may_have_expired:
+        accepts_read_only = self.accepts_read_only and anyio.current_time() >= self.needs_quorum_until
+        if accepts_read_only and lifetime.session_id != NO_SESSION and may_have_expired:
             # Only a quorum can tell whether the session is alive, and a server without one accepts only new sessions.
             await cancel_others()  # an earlier attempt must not resume the session after this
             self._owner.expire()
@@ -107,7 +111,7 @@ class Handshake:
             session_id=lifetime.session_id,
             password=lifetime.password,
             last_zxid=0 if may_be_ahead else self._owner.last_zxid,
-            accepts_read_only=self.accepts_read_only,
+            accepts_read_only=accepts_read_only,
             is_status_only=self._options.is_status_only,
             name=self._options.handshake_name,
         )

@@ -24,6 +24,8 @@ class SessionLifetime:
         """Number of sessions that have expired so far."""
         self.has_ephemerals = False
         """Whether the application itself has created an ephemeral znode in this session."""
+        self.acquired_zxid: float = 0
+        """A zxid after which the session has acquired no znode; inf while the outcome of a write is unknown."""
         self.began_on_zookeeper = False
         """Whether a ZooKeeper server has created the session, and so has ignored the name in the handshake."""
         self._drift = drift
@@ -43,6 +45,8 @@ class SessionLifetime:
         """Record the session that a server has created or resumed."""
         if handshake.session_id != self.session_id:
             self.began_on_zookeeper = not handshake.extensions
+        if self.acquired_zxid == inf and handshake.server is not None:
+            self.acquired_zxid = handshake.server.zxid  # no write of an earlier connection is applied after this zxid
         self.session_id = handshake.session_id
         self.password = handshake.password
         self.timeout = handshake.timeout
@@ -55,6 +59,7 @@ class SessionLifetime:
     def on_expired(self) -> None:
         """Forget the session, and end its grants."""
         self.expiries += 1
+        self.acquired_zxid = 0
         self.has_ephemerals = False
         self.session_id = NO_SESSION
         self.password = NO_PASSWORD

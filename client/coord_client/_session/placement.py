@@ -15,19 +15,17 @@ move takes. As in each reconnect, the state is SUSPENDED for a moment.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from math import inf
 from typing import Final
 
 import anyio
 
 from coord_client._runtime.concurrency import for_each
-from coord_client._session.connection import Connected, Connection, Hello
-from coord_client._session.dialing import close_now, start_tls
+from coord_client._session.connector import Endpoint
+from coord_client._session.probes import ProbeAnswer, probe
 from coord_client._session.session import Session
-from coord_client._session.transport import RECEIVE_BYTES, Transport
+from coord_client._session.transport import Transport
 from coord_protocol.address import Address
-from coord_protocol.errors import CoordError
 
 # Two distances are equal if they differ by less than these two amounts together. Zones of one region are 1 to 2 ms
 # apart, and regions more than 10 ms.
@@ -36,7 +34,6 @@ EQUAL_SHARE: Final = 0.25
 
 SAMPLES: Final = 3  # probes of a server that seems far; a busy server or client can delay each single probe
 SAMPLE_PAUSE: Final = 0.05  # seconds between these probes
-PROBE_TIMEOUT: Final = 2.0  # seconds, including the connection and TLS
 
 # Seconds before a round of probes. The pause doubles after each round. Short programs end before the first round.
 FIRST_PAUSE: Final = 0.5
@@ -50,8 +47,6 @@ MAX_BACKOFF: Final = 300.0
 # The replies, the connection, TLS, the handshake and the first keep-alive need at most eight round trips together.
 MOVE_SECONDS: Final = 0.5
 MOVE_ROUND_TRIPS: Final = 8
-
-_PROBE_ERRORS: Final = (OSError, ValueError, CoordError, anyio.EndOfStream, anyio.BrokenResourceError)
 
 
 def rank(addresses: Sequence[Address], distances: Mapping[Address, float]) -> list[Address]:
@@ -207,28 +202,10 @@ class Placement:
                 break  # the server already ranks among the nearest
         return applied_zxid >= zxid
 
-    async def _probe(self, address: Address) -> tuple[Connected, float] | None:
-        """Return a server's answer to a status-only handshake with its round-trip time, or None after a failure."""
+    async def _probe(self, address: Address) -> ProbeAnswer | None:
+        """Probe one IP address of a server. Return None after a failure."""
         session = self._session
-        options = session.options
-        with suppress(*_PROBE_ERRORS), anyio.move_on_after(PROBE_TIMEOUT):
-            ips, _ = await session.connector.resolve(address)
-            if not ips:
-                return None
-
-            ip = session.rng.choice(ips)
-            stream = await options.dial(Address(ip, address.port))
-            try:
-                if options.tls is not None:
-                    stream = await start_tls(stream, options.tls, address.host)
-                sent_at = anyio.current_time()
-                connection = Connection(Hello(options.session_timeout, is_status_only=True), sent_at)
-                await stream.send(connection.take_bytes())
-                data = await stream.receive(RECEIVE_BYTES)
-                received_at = anyio.current_time()
-                match connection.receive(data, received_at):
-                    case [Connected() as handshake]:
-                        return handshake, received_at - sent_at
-            finally:
-                await close_now(stream)
-        return None
+        ips, _ = await session.connector.resolve(address)
+        if not ips:
+            return None
+        return await probe(Endpoint(address, session.rng.choice(ips)), session.options)

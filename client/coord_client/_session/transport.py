@@ -44,7 +44,7 @@ class Transport:
         self.stream = stream
         self.connection = connection
         self.is_left_for_move = False
-        """Whether the client has closed this connection only to move to a nearer server."""
+        """Whether the client has closed this connection only to move to a better server."""
         self._on_events = on_events
         self._before_send = before_send
         self._has_output = new_event()

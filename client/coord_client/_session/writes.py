@@ -88,6 +88,10 @@ class HeldWrites:
         self._requests: dict[Request, None] = {}
 
     @property
+    def is_empty(self) -> bool:
+        return not self._requests
+
+    @property
     def needs_recall(self) -> bool:
         """Whether the next connection must begin with a recall."""
         return any(request.state is RequestState.RECALLING for request in self._requests)

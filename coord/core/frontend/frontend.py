@@ -198,8 +198,9 @@ class Frontend:
         """Handle a connection's first frame: accept the client without a session, disconnect it, or attach a
         session."""
         request = self._handshakes.decode(connection, frame)
-        if connection.caller.is_status_only:
-            self._handshakes.accept_read_only(connection)
+        if request is not None and connection.caller.is_status_only:
+            can_replace_session = self.read_only.is_on and self._handshakes.owns_nothing(request)
+            self._handshakes.accept_read_only(connection, can_replace_session=can_replace_session)
         elif self.connections.is_removed:
             self.connections.close(connection)
         elif request is not None and not self.read_only.try_handshake(connection, request):

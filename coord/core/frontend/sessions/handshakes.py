@@ -156,7 +156,14 @@ class Handshakes:
             return False
         return not session or (session < 0 and self._knows_password(request))
 
-    def accept_read_only(self, connection: Connection) -> None:
+    def owns_nothing(self, request: ConnectRequest) -> bool:
+        """Return whether the client knows the password of its session, and that session has no znode on this server."""
+        if not self._knows_password(request):
+            return False
+        session = self._machine.leases.table.get(request.session_id)
+        return session is None or not session.znodes
+
+    def accept_read_only(self, connection: Connection, *, can_replace_session: bool = False) -> None:
         """Answer a handshake with a placeholder session. Such a session owns nothing, so no reply can make the client
         believe in a lock that it has lost.
 
@@ -178,7 +185,7 @@ class Handshakes:
             caller.application = identity[1] if identity[0] == APPLICATION else ""
         connection.liveness.last_request_at = self._clock.now
         self._connections.without_leader.pop(connection.id, None)
-        self._accept(connection)
+        self._accept(connection, can_replace_session=can_replace_session)
 
     def _attach_with_leader(self, connection: Connection, request: ConnectRequest) -> None:
         if self.needs_new_session(request) and request.last_zxid_seen <= self._machine.applied_index:
@@ -266,7 +273,7 @@ class Handshakes:
         self._deadlines.on_attached(connection)
         self._accept(connection)
 
-    def _accept(self, connection: Connection) -> None:
+    def _accept(self, connection: Connection, *, can_replace_session: bool = False) -> None:
         """Send the reply to a successful handshake, and start serving the connection's requests."""
         session = connection.caller.session
         # A server that has applied no entry yet has no secret for passwords.
@@ -275,7 +282,9 @@ class Handshakes:
         self._connections.attaching.pop(connection.id, None)
         self._connections.accepting_read_only.pop(connection.id, None)
         self._backlog.resume(connection, Pause.ATTACHING)
-        self._answer(connection, connection.liveness.timeout_ms, session, password)
+        self._answer(
+            connection, connection.liveness.timeout_ms, session, password, can_replace_session=can_replace_session
+        )
 
     def _refuse(self, connection: Connection) -> None:
         """Answer a handshake without a session, because the session has ended or the password is wrong. The client
@@ -293,7 +302,14 @@ class Handshakes:
         self._connections.close(connection)
 
     def _answer(
-        self, connection: Connection, timeout_ms: int, session: int, password: bytes, *, is_refused: bool = False
+        self,
+        connection: Connection,
+        timeout_ms: int,
+        session: int,
+        password: bytes,
+        *,
+        is_refused: bool = False,
+        can_replace_session: bool = False,
     ) -> None:
         has_extensions = connection.caller.has_extensions
         response = ConnectResponse(
@@ -310,7 +326,10 @@ class Handshakes:
             limit = self._config.limits.max_frame_bytes
             zxid = self._machine.applied_index
             application = connection.caller.application
-            body += ConnectExtension(limit, cluster, zxid, self._is_ready(), application, is_refused).encode()
+            is_ready = self._is_ready()
+            body += ConnectExtension(
+                limit, cluster, zxid, is_ready, application, is_refused, can_replace_session
+            ).encode()
         self._output.enqueue(connection, frame(body))
 
 
