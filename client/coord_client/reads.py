@@ -7,7 +7,7 @@
 "any"           the state that the server has. With `read_only=True` in `connect`, the server needs no quorum
 "linearizable"  everything that was committed before the call; no answer without a quorum. CRDT znodes may lack writes
                 that other servers have accepted (`coord_client.crdt`)
-"leader"        only the leader answers, as in systems where followers refuse requests. Another server refuses the read
+"leader"        linearizable, and only the leader answers, once a quorum has confirmed it. A follower refuses the read
                 and names the leader. The client then connects to the leader, and stays there for all requests
 
 A policy (`coord policy set /config reads=linearizable`) sets the consistency for all clients of a subtree.

@@ -568,7 +568,7 @@ class BaseClient:
         - "session": the client sees its own writes, and never an older state than before. Plain reads do the same.
         - "any": the state that the server has. With `connect(read_only=True)`, the server needs no quorum.
         - "linearizable": everything that was committed before the call.
-        - "leader": only the leader answers. The client moves its connection to the leader.
+        - "leader": linearizable, and only the leader answers. The client moves its connection to the leader.
 
         Arguments:
 

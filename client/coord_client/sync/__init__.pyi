@@ -569,7 +569,8 @@ class ConfigCache(Generic[T]):
     def is_live(self) -> bool:
         """Whether `value` is following the znode's changes. It does once the znode was read on the current connection.
 
-        This is also False after the process was paused for so long that the session may have expired."""
+        This is also False at a server without a quorum, and after the process was paused for so long that the session
+        may have expired."""
 
     @property
     def since(self) -> float:
@@ -996,7 +997,8 @@ class Lease(Generic[H]):
         Raises:
 
         - `LockLost`: the lease has ended or was taken over, or the lock was lost during the block.
-        - `NotEmpty`: the lease has keys."""
+        - `NotEmpty`: the lease has keys.
+        - `WaitTimeout`: a graceful shutdown has held the call back until the lock's timeout. The lease is unchanged."""
 
 class Leases:
     """Lists the cluster's leases and sessions. It is available as `Client.leases`.
@@ -1291,7 +1293,8 @@ class Replicated(Generic[V]):
         """Whether the replica is following changes, so that it gets each change as soon as its server has it.
 
         This is False while the client is disconnected, and until the replica has caught up with the changes that it has
-        missed. It is also False after the process was paused for so long that the session may have expired."""
+        missed. It is also False at a server without a quorum, and after the process was paused for so long that the
+        session may have expired."""
 
     def sync(self, *, timeout: float | None = None) -> None:
         """Wait until the replica shows all writes that any client committed before this call.
@@ -1757,7 +1760,7 @@ class _BaseClient:
         - "session": the client sees its own writes, and never an older state than before. Plain reads do the same.
         - "any": the state that the server has. With `connect(read_only=True)`, the server needs no quorum.
         - "linearizable": everything that was committed before the call.
-        - "leader": only the leader answers. The client moves its connection to the leader.
+        - "leader": linearizable, and only the leader answers. The client moves its connection to the leader.
 
         Arguments:
 

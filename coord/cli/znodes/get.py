@@ -30,7 +30,7 @@ BYTES_PER_LINE: Final = 16
 @click.option(
     "--reads", "consistency", type=click.Choice(get_args(ReadConsistency)),
     help="Read consistency: session (the default) never goes back in time; any returns what the server has, even"
-    " without a quorum; linearizable includes all earlier writes; leader is answered only by the leader.",
+    " without a quorum; linearizable includes all earlier writes; leader does too, and only the leader answers.",
 )  # fmt: skip
 @click.option("--max-age", type=Duration(min=0), help="Maximum accepted age of the server's state, in seconds.")
 @click.option("--at-least", type=Parsed("ZXID", parse_zxid), help="Read a state that is at least as new as this zxid.")

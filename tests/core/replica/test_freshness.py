@@ -24,6 +24,7 @@ from coord_protocol.requests import (
     SetDataRequest,
 )
 from tests.core.membership import change_members
+from tests.core.users import connected
 from tests.core.world import Client, World
 
 
@@ -34,12 +35,6 @@ def world() -> World:
     assert client.ask(OpCode.CREATE, CreateRequest("/a", b"old", OPEN_ACL_UNSAFE, CreateMode.PERSISTENT))[0] == 0
     world.pass_time(0.5)
     return world
-
-
-def connected(world: World, member: int, *, read_only: bool = False) -> Client:
-    client = world.client(member)
-    client.connect(read_only=read_only)
-    return client
 
 
 def follower_of(world: World) -> MemberId:
@@ -148,6 +143,23 @@ def test_only_the_leader_accepts_the_level_leader(world: World) -> None:
     operator.connect()
     code, body = operator.ask(OpCode.TRANSFER_LEADERSHIP, TransferLeadershipRequest(0))
     assert (code, ExtensionFailure.decode(body).leader_hint) == (Code.NOT_LEADER, f"host{leader}:2181")
+
+
+def test_partitioned_leader_answers_no_leader_read_and_then_names_its_successor(world: World) -> None:
+    deposed = world.leader.member
+    reader = connected(world, deposed)
+    world.partitioned.add(deposed)
+
+    reader.request(OpCode.FRESHNESS, FreshnessRequest(ConsistencyCheck.LEADER, -1))
+    world.settle()
+    assert not reader.frames
+
+    world.pass_time(1.5)
+    world.partitioned.clear()
+    world.pass_time(0.5)
+    _, _, code, body = reader.take()
+    assert code == Code.NOT_LEADER
+    assert ExtensionFailure.decode(body).leader_hint == f"host{world.leader.member}:2181"
 
 
 def test_linearizable_read_waits_for_what_the_server_lacks(world: World) -> None:

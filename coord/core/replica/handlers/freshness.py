@@ -47,18 +47,25 @@ class FreshnessRequests(Subsystem):
         """Reply with the age of this server's state, after a quorum round if the requested consistency needs one."""
         asked = FreshnessRequest.decode(request.frame, BODY)
         encode = partial(self._encode_reply, asked.max_age_ms)
-        must_wait = asked.check == ConsistencyCheck.LINEARIZABLE
         if asked.check == ConsistencyCheck.LEADER:
-            leader = check_leader(self._raft, self._machine)
-            # A follower may have acknowledged a write that the leader has not applied yet (`coord.core.raft.follower`).
-            must_wait = request.caller.has_session and leader.sent_durable_index > self._machine.applied_index
+            check_leader(self._raft, self._machine)
+            encode = partial(self._encode_leader_reply, asked.max_age_ms)
 
-        if not must_wait:
+        # A leader needs the round too: it may be deposed without knowing it, or be too new to know the commit index.
+        if asked.check not in (ConsistencyCheck.LINEARIZABLE, ConsistencyCheck.LEADER):
             reply.answer(encode)
         elif request.caller.has_session:
             reply.answer_when_current(encode)
         else:
             raise RequestRefused(Code.NOT_READ_ONLY)
+
+    def _encode_leader_reply(self, max_age_ms: int, xid: int, zxid: int) -> bytes:
+        """Like `_encode_reply`, but return an error if this server has lost its leadership during the quorum round."""
+        try:
+            check_leader(self._raft, self._machine)
+        except RequestRefused as refused:
+            return reply_encoding.error(xid, zxid, refused.code, refused.text, refused.leader_hint)
+        return self._encode_reply(max_age_ms, xid, zxid)
 
     def _encode_reply(self, max_age_ms: int, xid: int, zxid: int) -> bytes:
         """Return the age of the present state, or an error if it exceeds `max_age_ms`. A negative value means no
