@@ -8,11 +8,12 @@ import trio
 
 import coord
 from coord import SimulatedWorld
+from coord.admin import Admin
 from coord_client import Client, Create, Delete, Item, NoNode
 from coord_protocol.errors import ClientClosed, ConnectionLost, CoordError, LockLost, OperationTimeout
 from coord_protocol.policies import policy_path
 from coord_protocol.records import READ_ACL_UNSAFE
-from tests.client.grants import taken_over
+from tests.client.grants.kinds import taken_over
 
 ONE_WAY = 0.05
 """Seconds from the slow client to its server."""
@@ -236,7 +237,9 @@ async def test_long_list_of_children_skips_no_child_that_a_failed_multi_has_dele
 async def test_long_list_of_children_is_read_without_a_quorum(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("coord.core.frontend.pages.MAX_PAGE_ITEMS", 1)
     async with coord.simulated() as world:
-        await (await world.connect()).transaction(Create("/a"), Create("/a/x"), Create("/a/y"))
+        writer = await world.connect()
+        await writer.transaction(Create("/a"), Create("/a/x"), Create("/a/y"))
+        await Admin(writer).set_policy("/a", "reads=any")
         await trio.sleep(1)
         world.partition({1, 2}, {3})
         await trio.sleep(5)

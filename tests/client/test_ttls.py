@@ -6,6 +6,7 @@ import anyio
 import pytest
 
 import coord
+from coord.admin import Admin
 from coord.admin.requests import read_ttl_ms
 from coord_client import ACL
 from coord_protocol.errors import ExtensionUnavailable, NoAuth, NodeExists, NoNode
@@ -89,6 +90,7 @@ async def test_counter_is_reset_on_time_on_an_idle_cluster() -> None:
 async def test_server_without_quorum_shows_ttl_and_counter() -> None:
     async with coord.simulated(seed=1, servers=3) as world:
         client = await world.connect()
+        await Admin(client).set_policy("/n", "reads=any")
         await client.counter("/n", ttl=3).add(5)
         await anyio.sleep(1)
         world.partition({1, 2}, {3})

@@ -90,7 +90,7 @@ class ClusterProfile:
     handshake_deadline: float = 10.0
     """Time within which a new connection of a client must send its handshake."""
 
-    read_only_mode: bool = True
+    read_only_mode: bool = False
     """Whether a member without a quorum serves clients that accept a read-only connection."""
 
     audit: bool = False
