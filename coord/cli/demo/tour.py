@@ -97,3 +97,5 @@ def _print_recommendation(rows: Rows) -> None:
     for advice in recommend(rows):
         click.echo(f"{advice.need}: {advice.choice} ({advice.usage})")
         click.echo(f"    benefit: {advice.benefit}\n    price:   {advice.price}")
+        if advice.opt_in is not None:
+            click.echo(f"    opt-in:  a minority needs {advice.opt_in}")

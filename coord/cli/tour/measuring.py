@@ -79,6 +79,8 @@ class ChoiceResult:
     """Situation of the client's server: "healthy", "minority", "majority" or "no leader"."""
     delay: float
     """Delay of each link in seconds."""
+    pause: float = 0.0
+    """Seconds from the start of the partition until the isolated members served their clients in read-only mode."""
     writes: Requests = field(default_factory=Requests)
     reads: Requests = field(default_factory=Requests)
     stale: int = 0
@@ -119,16 +121,16 @@ class Tour:
             isolated, connected = followers
             yield await self._measure(delay, {connected: "healthy"})
 
-            network.isolate(isolated)
-            yield await self._measure(delay, {isolated: "minority", connected: "majority"})
+            yield await self._measure(delay, {isolated: "minority", connected: "majority"}, isolated=[isolated])
 
             if self._plan.includes_no_leader:
-                groups_of_one = [[member] for member in members]
-                network.partition(*groups_of_one)
-                yield await self._measure(delay, {connected: "no leader"})
+                yield await self._measure(delay, {connected: "no leader"}, isolated=members)
 
-    async def _measure(self, delay: float, situations: Mapping[int, str]) -> list[ChoiceResult]:
-        """Measure all choices, then heal the partition and wait until all members have all writes.
+    async def _measure(
+        self, delay: float, situations: Mapping[int, str], isolated: Sequence[int] = ()
+    ) -> list[ChoiceResult]:
+        """Connect the clients, cut off the `isolated` members, and measure all choices. Then heal the partition, and
+        wait until all members have all writes.
 
         `situations` has the `ChoiceResult.situation` of each member whose results are returned. The clients of the
         other members also write and read.
@@ -139,9 +141,13 @@ class Tour:
                 connecting = connect(self._cluster.address(member), read_only=True, connect_timeout=CONNECT_TIMEOUT)
                 clients[member] = await stack.enter_async_context(connecting)
 
+            pause = await self._isolate({member: clients[member] for member in isolated})
+
             results_by_choice = {}
             for choice in CHOICES:
-                by_member = {member: ChoiceResult(choice.name, situations.get(member, ""), delay) for member in clients}
+                by_member = {
+                    member: ChoiceResult(choice.name, situations.get(member, ""), delay, pause) for member in clients
+                }
                 async with trio.open_nursery() as nursery:
                     for member, client in clients.items():
                         nursery.start_soon(self._load, choice, member, client, by_member[member])
@@ -152,6 +158,17 @@ class Tour:
                 for choice, results in results_by_choice.items():
                     nursery.start_soon(self._converge, choice, list(clients.values()), results)
         return [result for results in results_by_choice.values() for result in results]
+
+    async def _isolate(self, clients: Mapping[int, Client]) -> float:
+        """Cut off the members of these clients. Return the seconds until all clients continue in read-only mode."""
+        begin = trio.current_time()
+        for member in clients:
+            self._cluster.network.isolate(member)
+
+        with trio.move_on_after(CONNECT_TIMEOUT):
+            while not all(client.is_read_only for client in clients.values()):
+                await trio.sleep(PAUSE)
+        return trio.current_time() - begin
 
     async def _load(self, choice: Choice, member: int, client: Client, result: ChoiceResult) -> None:
         """For the plan's duration, write to this member's znode, and read the znodes of all members round-robin."""

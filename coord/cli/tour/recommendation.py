@@ -18,6 +18,8 @@ class Advice(NamedTuple):
     """Command or call that selects the choice."""
     benefit: str
     price: str
+    opt_in: str | None = None
+    """Settings without which a client in a minority does not get the benefit."""
 
 
 def recommend(rows: Rows) -> list[Advice]:
@@ -43,13 +45,18 @@ def recommend(rows: Rows) -> list[Advice]:
         shares = join_figures(f"{result.writes.success:.0%}" for result in rows[choice, "minority"])
         return f"in a minority, {shares} of the writes succeeded"
 
+    def after_pause(choice: str) -> str:
+        seconds = join_figures(f"{result.pause:.1f}" for result in rows[choice, "minority"])
+        return f"after a pause of {seconds} s"
+
     return [
         Advice(
             need="Locks, elections and most other data",
             choice="plain",
             usage="no policy",
-            benefit=f"{read_time('plain')}; {minority_reads('plain')}",
+            benefit=f"{read_time('plain')}; {minority_reads('plain')}, {after_pause('plain')}",
             price=f"in a minority, {stale_reads('plain', 'minority')}",
+            opt_in="connect(read_only=True), and read_only_mode or any reads=any or kind=crdt policy",
         ),
         Advice(
             need="Reads that may be stale, but only for a limited time",
@@ -76,8 +83,9 @@ def recommend(rows: Rows) -> list[Advice]:
             need="Counters, registers and sets that stay writable in a partition",
             choice="crdt",
             usage="coord policy set PATH kind=crdt type=TYPE",
-            benefit=f"{write_time('crdt')}; {minority_writes('crdt')}",
+            benefit=f"{write_time('crdt')}; {minority_writes('crdt')}, {after_pause('crdt')}",
             price=f"without a partition, {stale_reads('crdt', 'healthy')}",
+            opt_in="connect(read_only=True)",
         ),
     ]
 

@@ -69,6 +69,10 @@ async def test_partition_shows_what_each_choice_gives_up(tmp_path: Path) -> None
     recommendation = "\n".join(tour.printed).partition("Which choice fits which need")[2]
     assert re.findall(r": (\w+) \(", recommendation) == choices
     assert f"in a minority, {rows['plain', 'minority'][2]}% of the reads were stale" in recommendation
+    assert recommendation.count("read_only=True") == 2
+    assert "read_only_mode" in recommendation
+    pauses = re.findall(r"after a pause of ([\d.]+) s", recommendation)
+    assert min(map(float, pauses)) > 1, "only a client that was connected before the partition has a pause"
 
     dots = ElementTree.parse(picture).iterfind(".//{http://www.w3.org/2000/svg}circle")
     answered = sum((writes > 0) + (reads > 0) for writes, reads, _, _ in rows.values())
