@@ -75,6 +75,7 @@ from tests.sim.workloads.backlogs import bulk, elements, policies
 from tests.sim.workloads.basic import audit, ephemeral, newcomer, pair, probe, queue, watch
 from tests.sim.workloads.chains import carry_registers_over, chain_end, chain_spread, chain_switch
 from tests.sim.workloads.interruptions import interruptions
+from tests.sim.workloads.leader_reads import leader_reads
 from tests.sim.workloads.pipelines import pipelines
 from tests.sim.workloads.registers import register
 from tests.sim.workloads.session import CheckedSession
@@ -89,7 +90,7 @@ WORKLOADS: dict[str, Workload] = {
     one.__name__: one
     for one in (
         *(register, queue, pair, watch, probe, ephemeral, pipelines, bulk, elements, policies),
-        *(chain_spread, chain_switch, interruptions),
+        *(chain_spread, chain_switch, interruptions, leader_reads),
     )
 }
 
@@ -334,10 +335,12 @@ class Simulation:
 
     def _begin(self, number: int, name: str, workload: Workload | None = None) -> None:
         """Start a client with one of `PROGRAMS`, or with this workload."""
-        is_balanced = name not in ("probe", "operator", "newcomer") and number % 5 == 0
+        is_balanced = name not in ("probe", "leader_reads", "operator", "newcomer") and number % 5 == 0
         resolve = self._balance if is_balanced else self.cluster.member_at
         profile, host = self.profile, self.cluster.simulated.add_host(number, self.scheduler, resolve)
-        has_one_server = name == "probe" or (name not in ("operator", "newcomer") and self.rng.random() < 0.2)
+        has_one_server = name in ("probe", "leader_reads") or (
+            name not in ("operator", "newcomer") and self.rng.random() < 0.2
+        )
         servers = profile.members + (2 if self._has_moves else 0)
         members = [number % profile.members + 1] if has_one_server or is_balanced else range(1, servers + 1)
         host.is_operator = name in ("operator", "interruptions")

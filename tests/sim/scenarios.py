@@ -261,6 +261,10 @@ LEADER_CUTS = scenario(
     network=SLOW_NETWORK,
     **LONG_SESSIONS,
 )
+# A slow clock keeps the old leader from stepping down before its successor has committed an entry.
+DEPOSED_LEADER = scenario(
+    "leader_reads " * 3, 2.5, ChangeRate(1.5, LEADER, 0.5), cut(1.5, LEADER, 1.0), rates=(0.5, 1.0), **LONG_SESSIONS
+)
 SHORT_TERMS = scenario(
     "queue " * 3,
     4.0,

@@ -1,10 +1,13 @@
 """Bugs of Raft: votes, log, commit and linearizable reads."""
 
 from collections import deque
+from functools import partial
 from typing import Any
 
 import pytest
 
+from coord.core.frontend.reply import Reply
+from coord.core.frontend.request import Request
 from coord.core.frontend.turn.read_index import ReadIndexWaiters
 from coord.core.raft import Raft
 from coord.core.raft.candidate import Candidate
@@ -15,6 +18,7 @@ from coord.core.raft.messages import VoteReply
 from coord.core.raft.quorum import agreed
 from coord.core.raft.reads import ForwardedReads, ReadRounds
 from coord.core.raft.types import Round
+from coord.core.replica.handlers.freshness import FreshnessRequests, check_leader
 from coord.core.state.subtrees.policies import Policies
 from tests.sim import scenarios
 from tests.sim.bugs.registry import Stop, bug
@@ -290,6 +294,21 @@ def isolated_leader_answers_reads(patch: pytest.MonkeyPatch) -> None:
     """The leader waits for no round, and does not step down, so its clients miss the writes of the next leader."""
     patch.setattr(Leader, "_confirmed_round", lambda self: self.round)
     patch.setattr("coord.core.raft.leader._contact", lambda peer: float("inf"))
+
+
+@bug(scenarios.DEPOSED_LEADER, "a read at the leader is linearizable")
+def leader_read_trusts_the_role(patch: pytest.MonkeyPatch) -> None:
+    """A leader that has applied all its entries answers a leader read without a quorum round."""
+
+    def check(self: FreshnessRequests, request: Request, reply: Reply) -> None:
+        leader = check_leader(self._raft, self._machine)
+        encode = partial(self._encode_reply, -1)
+        if leader.sent_durable_index > self._machine.applied_index:
+            reply.answer_when_current(encode)
+        else:
+            reply.answer(encode)
+
+    patch.setattr(FreshnessRequests, "_check", check)
 
 
 @bug(scenarios.DISTANT_REGISTERS, "linearizability", is_slow=True)

@@ -134,6 +134,9 @@ They cross all other kinds."""
 SLOW_LINK_SCALES = (1, 16, 16, 16)
 """`SCALES` of these seeds. With smaller limits, no message would be long enough to wait."""
 
+LEADER_READS_SHARE = 0.4
+"""Share of the seeds with the workload `probe` in which `leader_reads` takes its place."""
+
 AUDIT_SHARE = 0.3
 """Share of the seeds `WITH_PIPELINES` with an audit log."""
 
@@ -236,6 +239,7 @@ def draw(seed: int, duration: float, rng: Random) -> tuple[Profile, list[Fault]]
         return draw_liveness(seed, duration, rng)
     profile, faults = _draw_by_kind(seed, duration, rng)
     profile, faults = _add_recipe_limits(_add_limits(profile, rng)), _add_subtree_faults(profile, faults, rng)
+    profile = _add_leader_reads(profile)
     if seed % 11 in WITH_INTERRUPTIONS:
         profile = _add_interruptions(profile, rng)
     return (_add_pipelines(profile, rng) if seed % 40 in WITH_PIPELINES else profile), faults
@@ -340,6 +344,13 @@ def _add_subtree_faults(profile: Profile, faults: list[Fault], rng: Random) -> l
 def _extreme_rates(rng: Random, profile: Profile) -> list[Fault]:
     """Give each clock the lowest or the highest rate. Random rates rarely use up the drift that a read lease allows."""
     return [ChangeRate(0.0, member, rng.choice(profile.rates)) for member in range(1, profile.members + 1)]
+
+
+def _add_leader_reads(profile: Profile) -> Profile:
+    rng = Random(f"leader reads {profile.seed}")  # a separate generator, so that other runs do not change
+    if rng.random() >= LEADER_READS_SHARE:
+        return profile
+    return replace(profile, workloads=tuple("leader_reads" if name == "probe" else name for name in profile.workloads))
 
 
 def _add_pipelines(profile: Profile, rng: Random) -> Profile:
