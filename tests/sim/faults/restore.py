@@ -70,7 +70,7 @@ class Restore:
         survivors = [Survivor(VirtualFiles(server.image, f"/server-{server.member}")) for server in left]
         best = most_up_to_date(survivors)
         machine = load(best)
-        is_complete = losses(survivors, machine).is_complete
+        is_complete = losses(survivors, machine).has_majority
         self._check_log(best, machine, is_complete=is_complete)
         shown = max(self.invariants.frontier, machine.applied_index)
         if machine.cluster is None:
