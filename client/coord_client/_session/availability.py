@@ -70,7 +70,7 @@ class Availability:
     async def _search(self) -> Endpoint | None:
         """Probe until a server has a quorum, and return that server. Return None if the search is no longer needed."""
         session = self._session
-        found = None
+        found: Endpoint | None = None
         give_up_at = inf
         heard_at = -inf
 

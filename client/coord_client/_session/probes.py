@@ -63,7 +63,7 @@ async def find_quorum(connector: Connector, options: SessionOptions, cluster: in
     """Probe all servers at the same time. Return the first server of `cluster` that has a quorum, or None."""
     endpoints = await connector.list_endpoints()
     samples = BALANCER_SAMPLES if len(endpoints) < MIN_CLUSTER_SIZE else 1
-    found = None
+    found: Endpoint | None = None
 
     async def ask(endpoint: Endpoint) -> None:
         nonlocal found
