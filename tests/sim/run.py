@@ -40,6 +40,7 @@ from coord.testing.sim.trace import Trace
 from coord.testing.sim.violation import Violation
 from coord_client import Client
 from coord_protocol.requests import OpCode
+from tests.sim.checks.availability import AvailabilityChecker
 from tests.sim.checks.chain import has_lease
 from tests.sim.checks.committed import Committed
 from tests.sim.checks.exclusivity import Exclusivity, LeaseBook
@@ -382,6 +383,8 @@ class Simulation:
                 yield client
 
         async with connect(host) as client:
+            if needs_no_quorum and len(members) > 1:  # a random load balancer gives no bound
+                AvailabilityChecker(self.cluster.simulated, host, client.session, members).check()
             program = Program(client, host, self.world, connect)
             self.scheduler.start_soon(program.report_sessions)
             await self.scheduler.run_guarded(PROGRAMS[name], program)  # an error must not close the session first

@@ -425,6 +425,9 @@ MERGES = scenario("tally tally texts texts", 2.0, think=0.05)
 MINORITY_ADDS = minority("tally " * 3)
 MINORITY_RESTARTS = minority("tally " * 4, kill(3.2, 1, 0.1), kill(3.3, 2, 0.1))
 MINORITY_REPLACES_TEXTS = minority("texts " * 3, kill(3.0, 1, 0.1))
+QUORUM_RETURNS_ELSEWHERE = scenario(
+    "stale_reads stale_reads tally", 12.0, cut(1.0, 1, 11.0), kill(1.0, 2, 3.0), kill(1.0, 3, 3.0), **FAST_ELECTIONS
+)
 TORN_ADDITIONS = scenario(
     "tally tally",
     2.0,

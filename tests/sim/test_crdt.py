@@ -12,7 +12,7 @@ from tests.sim.faults.kinds import CrashAfterHeal
 from tests.sim.generator.limits import applied, scaled
 from tests.sim.generator.swarm import with_bulk, with_limits
 from tests.sim.programs.tally import choose_unused_text
-from tests.sim.scenarios import Scenario, kill, scenario, times
+from tests.sim.scenarios import Scenario, cut, kill, scenario, times
 
 SEEDS = 3
 
@@ -30,6 +30,14 @@ SCENARIOS = {
     ),
     "long values on one member": Scenario(replace(LONG_VALUES, members=1, think=0.01, snapshot_log_bytes=20_000), []),
     "the policy ends under load": scenarios.CLEARED_POLICIES,
+    "clients give up long sessions, and later move to a quorum": scenario(
+        "tally tally texts stale_reads",
+        11.0,
+        cut(2.0, 1, 9.0),
+        kill(2.0, 2, 6.0),
+        session_timeout=(20.0, 20.0),
+        **scenarios.FAST_ELECTIONS,
+    ),
 }
 
 
