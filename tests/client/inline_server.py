@@ -161,6 +161,28 @@ class Link:
             self.answer(body)
 
 
+class DelayedLink:
+    """A client's stream on which each send and each receive takes the given number of seconds."""
+
+    def __init__(self, link: Link, *, send_delay: float = 0, receive_delay: float = 0) -> None:
+        self._link = link
+        self._send_delay = send_delay
+        self._receive_delay = receive_delay
+
+    async def send(self, item: bytes) -> None:
+        await anyio.sleep(self._send_delay)
+        await self._link.send(item)
+
+    async def receive(self, max_bytes: int = 65536) -> bytes:
+        data = await self._link.receive(max_bytes)
+        if self._receive_delay:  # even a sleep of 0 s can be cancelled, which would lose the data
+            await anyio.sleep(self._receive_delay)
+        return data
+
+    async def aclose(self) -> None:
+        await self._link.aclose()
+
+
 class InlineServer:
     """See the module docstring.
 

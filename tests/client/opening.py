@@ -12,7 +12,7 @@ from coord_protocol.address import Address
 from tests.client.inline_server import InlineServer
 
 
-def calm(*addresses: Address) -> HostProvider:
+def ordered_hosts(*addresses: Address) -> HostProvider:
     """A host provider that tries the servers in the given order, with pauses of full length."""
     return HostProvider(list(addresses), shuffle=lambda _: None, jitter=lambda: 1.0)
 
@@ -34,7 +34,7 @@ def client_of(
         prefer_near=False,
         rng=server.rng,
         dial=server.dialler(name or ""),
-        host_provider=calm(Address("a", 1), Address("b", 2)),
+        host_provider=ordered_hosts(Address("a", 1), Address("b", 2)),
     )
 
 

@@ -18,7 +18,7 @@ from coord_protocol.address import Address
 from coord_protocol.errors import OperationTimeout
 from tests.client.backends import JumpingLoop, on_both_backends
 from tests.client.inline_server import InlineServer, Link
-from tests.client.opening import calm, client_of
+from tests.client.opening import client_of, ordered_hosts
 
 
 @on_both_backends
@@ -75,7 +75,7 @@ async def test_odd_entries_of_the_server_list_do_not_end_the_session() -> None:
     async def dial(address: Address) -> ByteStream:
         return Echo() if address.host.encode("idna") == b"echo" else await server.dial(address)
 
-    host_provider = calm(Address("a", 1), Address("ü" * 63, 1), Address("echo", 1))
+    host_provider = ordered_hosts(Address("a", 1), Address("ü" * 63, 1), Address("echo", 1))
     async with open_client("a", dial=dial, host_provider=host_provider) as client, client.lock("/lock"):
         server.cut_all()
         await anyio.sleep(20)

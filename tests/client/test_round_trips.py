@@ -22,7 +22,7 @@ from coord_client._connecting import open_client
 from coord_client.recipes.holding import Held, Lockable
 from coord_protocol.address import Address
 from coord_protocol.records import ACL, Permission
-from tests.client.inline_server import InlineServer, Link
+from tests.client.inline_server import DelayedLink, InlineServer
 from tests.client.records import Total, add
 from tests.client.slow_links import ROUND_TRIP, connect, world
 
@@ -158,8 +158,8 @@ async def test_common_calls_take_few_round_trips_between_client_and_server(
     """These round trips include reads. Each call is made twice: its first call also creates the parents."""
     server = InlineServer()
 
-    async def dial(address: Address) -> SlowLink:
-        return SlowLink(await server.dial(address))
+    async def dial(address: Address) -> DelayedLink:
+        return DelayedLink(await server.dial(address), send_delay=ROUND_TRIP)
 
     @contextmanager
     def taking(round_trips: int) -> Iterator[None]:
@@ -187,18 +187,6 @@ async def test_common_calls_take_few_round_trips_between_client_and_server(
                         await stack.enter_async_context(scope())
                     with taking(1):
                         await stack.aclose()
-
-
-class SlowLink:
-    """A connection that delays all sent data by a round trip."""
-
-    def __init__(self, link: Link) -> None:
-        self.receive, self.aclose = link.receive, link.aclose
-        self._link = link
-
-    async def send(self, item: bytes) -> None:
-        await trio.sleep(ROUND_TRIP)
-        await self._link.send(item)
 
 
 async def test_hand_over_of_a_leadership(world: SimulatedWorld) -> None:

@@ -64,7 +64,7 @@ def reconnected(world: World) -> None:
     world.pass_time(1.5)
 
 
-def agreed(world: World, path: str = "/m") -> set[bytes | None]:
+def read_merged_values(world: World, path: str = "/m") -> set[bytes | None]:
     """Return the data of a znode on all members, once the log has merged everything."""
     assert not any(world.parts[one.member].deltas.unmerged for one in world.replicas.values())
     return {one.machine.znodes[path].data for one in world.replicas.values()}

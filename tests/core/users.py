@@ -6,9 +6,12 @@ from coord_protocol.requests import AuthPacket, CreateRequest, OpCode
 from tests.core.world import Client, World
 
 
-def connected(world: World, password: bytes = b"", *, is_operator: bool = False) -> Client:
-    client = world.client(is_operator=is_operator)
-    client.connect()
+def connected(
+    world: World, member: int = 1, *, password: bytes = b"", version: int = 0, is_operator: bool = False
+) -> Client:
+    """Return a client with a new session. `password`: a digest login. `version`: the version of the extensions."""
+    client = world.client(member, is_operator=is_operator)
+    assert client.connect(version=version).session_id
     if password:
         client.ask(OpCode.AUTH, AuthPacket(0, "digest", password), -4)
     return client

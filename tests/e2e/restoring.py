@@ -27,7 +27,7 @@ class NewCluster(LocalCluster):
         super().__init__(directory, self.ports[:size], self.ports[size:])
         self.listed = ",".join(f"{member}={LOOPBACK}:{port}" for member, port in enumerate(self.ports[size:], 1))
 
-    async def make(self, old: LocalCluster, *command: str | Path) -> list[dict[str, Any]]:
+    async def create_directories(self, old: LocalCluster, *command: str | Path) -> list[dict[str, Any]]:
         """Run the command for each member, and return the documents that it prints."""
         documents: list[dict[str, Any]] = []
         for member in self.members:

@@ -83,7 +83,7 @@ async def test_restored_cluster_has_backup_state_and_higher_numbers(tmp_path: Pa
             shown = await numbers_of(client)
 
         new = NewCluster(tmp_path / "new")
-        documents = await new.make(old, "restore", backup)
+        documents = await new.create_directories(old, "restore", backup)
         async with new:
             await new.start()
             async with connect(new.servers) as restored:
@@ -145,7 +145,7 @@ async def test_backup_restarts_on_another_server(tmp_path: Path) -> None:
         await save(client, tmp_path / "backup", kill_at_first)
         assert len(killed) == 1, "the one that gave the snapshot"
         new = NewCluster(tmp_path / "new", size=1)
-        await new.make(old, "restore", tmp_path / "backup")
+        await new.create_directories(old, "restore", tmp_path / "backup")
         async with new:
             await new.start()
             async with connect(new.servers) as restored:
@@ -211,7 +211,7 @@ async def test_backup_is_consistent_while_clients_write(tmp_path: Path) -> None:
                 done, backup = (await client.get("/one")).data, tmp_path / f"backup-{attempt}"
                 await coord(old, "backup", backup)
                 new = NewCluster(tmp_path / f"new-{attempt}", size=1)
-                await new.make(old, "restore", backup)
+                await new.create_directories(old, "restore", backup)
                 async with new:
                     await new.start()
                     async with connect(new.servers) as restored:
@@ -238,7 +238,7 @@ async def test_recovery_from_one_of_three_members_refuses_old_ones(tmp_path: Pat
         before = {file: file.read_bytes() for file in left.rglob("*") if file.is_file()}
 
         new = NewCluster(tmp_path / "new")
-        await new.make(old, "restore", left, "--yes")
+        await new.create_directories(old, "restore", left, "--yes")
         assert {file: file.read_bytes() for file in left.rglob("*") if file.is_file()} == before, "it is only read"
         # A member that was believed lost comes back, and connects to the new members' ports.
         stale = LocalCluster(tmp_path / "old", new.ports[:3], new.ports[3:])
@@ -266,7 +266,7 @@ async def test_sessions_of_old_cluster_expire_in_restored_one(tmp_path: Path) ->
     ):
         await client.create("/held", ephemeral=True)
         await coord(old, "backup", backup)
-        await new.make(old, "restore", backup)
+        await new.create_directories(old, "restore", backup)
         with trio.fail_after(TEST_TIMEOUT), client.states() as states:
             await old.kill(1)
             await new.start()

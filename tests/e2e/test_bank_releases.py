@@ -186,7 +186,7 @@ async def test_bank_survives_releases_a_hotfix_a_rollback_and_a_restore(tmp_path
         await coord(old, "backup", tmp_path / "backup")
         begun_before_backup = ids_in(bank.lines, "unknown")
         await bank.wait_for_payments()
-        await new.make(old, "restore", tmp_path / "backup")
+        await new.create_directories(old, "restore", tmp_path / "backup")
         for member in old.members:
             await old.kill(member)
         undone = ids_in(bank.lines, "done") - begun_before_backup

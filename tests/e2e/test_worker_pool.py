@@ -31,7 +31,7 @@ NAMES = ("w1", "w2", "w3")
 JOB_COUNT = 24
 
 
-class Scene:
+class PoolWithProducer:
     """Three workers, and a client that creates jobs and checks the results."""
 
     def __init__(self, pool: WorkerPool, client: Client) -> None:
@@ -64,7 +64,7 @@ class Scene:
 
 
 @asynccontextmanager
-async def pool_at_work(directory: Path) -> AsyncIterator[Scene]:
+async def pool_at_work(directory: Path) -> AsyncIterator[PoolWithProducer]:
     async with (
         running(directory, size=1) as cluster,
         connect(cluster.servers) as client,
@@ -72,7 +72,7 @@ async def pool_at_work(directory: Path) -> AsyncIterator[Scene]:
     ):
         for name in NAMES:
             await pool.start(name)
-        yield Scene(pool, client)
+        yield PoolWithProducer(pool, client)
 
 
 @pytest.mark.ci

@@ -17,8 +17,8 @@ from coord_protocol.policies import SubtreeConsistency
 from coord_protocol.requests import AddWatchMode, AddWatchRequest, OpCode
 from tests.core.state import make
 from tests.fuzz.costs.growth import EXEMPTIONS, check_random_costs, find_growth, probes_for
+from tests.fuzz.costs.probed_server import OWN, ProbedServer
 from tests.fuzz.costs.probes import PROBES
-from tests.fuzz.costs.scene import OWN, Scene
 from tests.fuzz.costs.states import COMBINED, STATES
 
 HUGE = 80_000
@@ -28,22 +28,22 @@ HUGE = 80_000
 @pytest.mark.ci
 def test_every_opcode_and_kind_of_command_is_measured() -> None:
     """A new request or command needs a probe in `tests/fuzz/costs/probes.py`."""
-    scene = Scene()
+    server = ProbedServer()
     kinds: set[type] = set()
     has_numbered = False
 
     for probe in PROBES.values():
-        before = Index(scene.machine.applied_index)
-        probe(scene)
-        if scene.machine.applied_index == before:
+        before = Index(server.machine.applied_index)
+        probe(server)
+        if server.machine.applied_index == before:
             continue
-        for batch in scene.replica.raft.log.following(before, 1 << 30):
+        for batch in server.replica.raft.log.following(before, 1 << 30):
             for command in commands.decode_commands(batch):
                 body = commands.body_of(command)
                 kinds.update(map(type, (body, *commands.decode_operations(body))))
                 has_numbered |= command.numbers is not None
 
-    assert scene.opcodes == set(OpCode)
+    assert server.opcodes == set(OpCode)
     assert kinds == set(commands.KINDS.values())
     assert has_numbered
 
@@ -125,26 +125,26 @@ def test_planted_scan_is_found(monkeypatch: pytest.MonkeyPatch, planted: Planted
         scan(*arguments)
         return original(*arguments)
 
-    def slowed(scene: Scene) -> None:
+    def slowed(server: ProbedServer) -> None:
         with monkeypatch.context() as patch:  # only now: building the state with the scan would take quadratic time
             patch.setattr(owner, method, with_scan)
-            PROBES[probe](scene)
+            PROBES[probe](server)
 
     assert find_growth([state], {probe: slowed, "sync": PROBES["sync"]}, size).keys() == {probe}
 
 
 def test_watchers_cannot_multiply_the_cost_of_a_multi(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(connections, "MAX_EVENTS", 100)
-    scene = Scene()
-    watchers, idle = [scene.connect(), scene.connect()], scene.connect()
+    server = ProbedServer()
+    watchers, idle = [server.connect(), server.connect()], server.connect()
     for client in watchers:
         client.ask(OpCode.ADD_WATCH, AddWatchRequest(OWN, AddWatchMode.PERSISTENT))
-    write = OpCode.SET_DATA, scene.own.set_data(OWN, b"")
+    write = OpCode.SET_DATA, server.own.set_data(OWN, b"")
 
-    scene.apply([make.multi(*scene.own.ids, [write] * 50)])
-    scene.apply([make.multi(*scene.own.ids, [write] * 50)])
+    server.apply([make.multi(*server.own.ids, [write] * 50)])
+    server.apply([make.multi(*server.own.ids, [write] * 50)])
     assert not any(client.is_closed for client in watchers)
-    scene.apply([make.multi(*scene.own.ids, [write] * 1000)])
+    server.apply([make.multi(*server.own.ids, [write] * 1000)])
 
     assert all(client.is_closed and len(client.frames) <= 150 for client in watchers)
     assert not idle.is_closed
@@ -153,20 +153,20 @@ def test_watchers_cannot_multiply_the_cost_of_a_multi(monkeypatch: pytest.Monkey
 def test_watchers_without_permission_cannot_multiply_the_cost_of_a_multi(monkeypatch: pytest.MonkeyPatch) -> None:
     """They get no events, so no limit on their output would end them."""
     monkeypatch.setattr(connections, "MAX_WITHHELD", 100)
-    scene = Scene()
-    scene.apply([make.set_acl(*scene.own.ids, OWN, [(31, "ip", "10.1.2.3")], -1)])
-    reader, stranger = scene.connect(), scene.world.client(address="10.6.6.6")
+    server = ProbedServer()
+    server.apply([make.set_acl(*server.own.ids, OWN, [(31, "ip", "10.1.2.3")], -1)])
+    reader, stranger = server.connect(), server.world.client(address="10.6.6.6")
     stranger.connect()
     for client in reader, stranger:
         client.ask(OpCode.ADD_WATCH, AddWatchRequest("/", AddWatchMode.PERSISTENT_RECURSIVE))
-    write = OpCode.SET_DATA, scene.own.set_data(OWN, b"")
+    write = OpCode.SET_DATA, server.own.set_data(OWN, b"")
 
-    scene.apply([make.multi(*scene.own.ids, [write] * 100)])
-    scene.apply([make.multi(*scene.own.ids, [write] * 100)])
+    server.apply([make.multi(*server.own.ids, [write] * 100)])
+    server.apply([make.multi(*server.own.ids, [write] * 100)])
     assert not stranger.is_closed
-    scene.apply([make.multi(*scene.own.ids, [write] * 101)])
+    server.apply([make.multi(*server.own.ids, [write] * 101)])
 
     assert stranger.is_closed
     assert not stranger.frames
     assert len(reader.frames) == 301
-    assert [event.address for event in scene.world.events if isinstance(event, LimitReached)] == ["10.6.6.6"]
+    assert [event.address for event in server.world.events if isinstance(event, LimitReached)] == ["10.6.6.6"]

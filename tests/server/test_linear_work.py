@@ -35,7 +35,7 @@ from tests.core.state.world import MachineWorld
 from tests.core.users import connected
 from tests.core.world import World
 from tests.line_count import lines_of
-from tests.server.stage import answer_word
+from tests.server.listening_hub import answer_word
 
 
 def test_sessions_expire_one_after_another_with_linear_work() -> None:

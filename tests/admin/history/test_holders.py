@@ -24,7 +24,7 @@ from tests.client.ways import ClientWorld, in_every_way
 RELEASED, DELETED, EXPIRED = DeletionReason.RELEASED, DeletionReason.DELETED, DeletionReason.EXPIRED
 
 
-class Scene(NamedTuple):
+class ObservedClients(NamedTuple):
     server: InlineServer
     observer: Client
     clients: dict[str, Client]
@@ -47,13 +47,13 @@ class Scene(NamedTuple):
 
 
 @asynccontextmanager
-async def scene() -> AsyncIterator[Scene]:
+async def scene() -> AsyncIterator[ObservedClients]:
     server = InlineServer(has_operators=True)
     async with server.expiring_in_time(), AsyncExitStack() as stack:
         observer = await stack.enter_async_context(client_of(server, name="observer"))
         clients = {name: await stack.enter_async_context(client_of(server, name=name)) for name in "abcd"}
         async with anyio.create_task_group() as tasks:
-            yield Scene(server, observer, clients, tasks)
+            yield ObservedClients(server, observer, clients, tasks)
             tasks.cancel_scope.cancel()
 
 

@@ -43,7 +43,7 @@ def read(directory: Path, logs: Path | None = None) -> LoadedTree:
     return ServerFiles(directory, logs).read()
 
 
-def after(directory: Path, *entries: bytes, base: bytes | None = None) -> LoadedTree:
+def load_with_log(directory: Path, *entries: bytes, base: bytes | None = None) -> LoadedTree:
     base = snapshot().finished() if base is None else base
     return read(written(directory, {"snapshot.0": base, "log.1": log_file(*entries)}))
 
@@ -52,14 +52,16 @@ def test_digest_of_credentials_without_a_colon_loses_its_name(tmp_path: Path) ->
     """The name is the password, and the identity that these credentials have in coord has no name."""
     hashed = "5en6G6MezRroT3XKqkdPOmY/BfQ="
 
-    found = after(tmp_path, entry(1, CREATE, create("/a", b"", 1, entries=[(31, "digest", f"secret:{hashed}")])))
+    found = load_with_log(
+        tmp_path, entry(1, CREATE, create("/a", b"", 1, entries=[(31, "digest", f"secret:{hashed}")]))
+    )
 
     assert found.tree.znodes["/a"].acl == ((31, "digest", f":{hashed}"),)
 
 
 def test_files_of_3_4_are_read(tmp_path: Path) -> None:
     """They have no digests, and closeSession does not list the session's znodes."""
-    found = after(
+    found = load_with_log(
         tmp_path,
         entry(1, CREATE_SESSION, TIMEOUT, session=77),
         entry(2, CREATE, create("/a", b"one", 1), time_ms=1000),
@@ -80,7 +82,7 @@ def test_files_of_3_4_are_read(tmp_path: Path) -> None:
 
 
 def test_all_transaction_types_are_read(tmp_path: Path) -> None:
-    found = after(
+    found = load_with_log(
         tmp_path,
         entry(1, CONTAINER_TYPE, text("/c") + text(b"") + acl(OPEN) + struct.pack(">i", 1)),
         entry(2, TTL, text("/t") + text(b"") + acl(OPEN) + struct.pack(">iq", 2, 5000)),
@@ -102,14 +104,14 @@ def test_all_transaction_types_are_read(tmp_path: Path) -> None:
 @pytest.mark.parametrize("ttl_ms", [0, 2**40, -(2**63)])
 def test_impossible_ttl_is_refused(tmp_path: Path, ttl_ms: int) -> None:
     with pytest.raises(DamagedFile, match="TTL"):
-        after(tmp_path, entry(1, TTL, text("/t") + text(b"") + acl(OPEN) + struct.pack(">iq", 1, ttl_ms)))
+        load_with_log(tmp_path, entry(1, TTL, text("/t") + text(b"") + acl(OPEN) + struct.pack(">iq", 1, ttl_ms)))
 
 
 def test_digest_before_final_error_is_compared(tmp_path: Path) -> None:
     """An error has no digest and changes nothing."""
     made = entry(1, CREATE, create("/a", b"", 1) + struct.pack(">iq", 2, 4711))
 
-    found = after(tmp_path, made, entry(2, ERROR, struct.pack(">i", -110)))
+    found = load_with_log(tmp_path, made, entry(2, ERROR, struct.pack(">i", -110)))
 
     assert found.recorded_digest == 4711
 
@@ -126,7 +128,7 @@ def test_digest_of_snapshot_at_start_of_epoch_is_compared(tmp_path: Path) -> Non
 def test_digest_of_snapshot_is_compared_after_errors(tmp_path: Path) -> None:
     errors = [entry(n, ERROR, struct.pack(">i", -110)) for n in (1, 2)]
 
-    found = after(tmp_path, *errors, base=snapshot().finished(digest=(1, 2, 4711)))
+    found = load_with_log(tmp_path, *errors, base=snapshot().finished(digest=(1, 2, 4711)))
 
     assert found.recorded_digest == 4711
 
@@ -138,7 +140,7 @@ def test_close_session_with_and_without_paths_is_read(tmp_path: Path, paths: lis
     body = b"" if paths is None else struct.pack(">i", len(paths)) + b"".join(map(text, paths))
     creates = [entry(n, CREATE, create(path, b"", n, ephemeral=True)) for n, path in enumerate(["/abc", "/a", "/b"], 1)]
 
-    found = after(tmp_path, *creates, entry(4, CLOSE_SESSION, body + digest))
+    found = load_with_log(tmp_path, *creates, entry(4, CLOSE_SESSION, body + digest))
 
     assert not {"/abc", "/a", "/b"} & found.tree.znodes.keys()
     assert found.recorded_digest == (4711 if digest else None)
@@ -160,7 +162,7 @@ def test_changes_already_in_snapshot_are_applied_again(tmp_path: Path) -> None:
     """The snapshot was started at zxid 1, and written while 2 to 6 were applied: some znodes already have these
     changes."""
     base = snapshot().znode("/new", b"later", acl=7, zxid=5, version=0).finished()
-    found = after(
+    found = load_with_log(
         tmp_path,
         entry(1, CREATE, create("/old", b"", 1)),
         entry(2, CREATE, create("/old/child", b"", 1)),
@@ -249,9 +251,9 @@ def test_log_after_unfinished_transaction_continues(tmp_path: Path) -> None:
 def test_zxids_have_no_gap_within_epoch(tmp_path: Path) -> None:
     epoch = 3000 << 32
     entries = [entry(n, CREATE, create(f"/{n:x}", b"", 1)) for n in (1, 2, epoch + 1, epoch + 2, epoch + 4)]
-    assert after(tmp_path, *entries[:4]).zxid == epoch + 2
+    assert load_with_log(tmp_path, *entries[:4]).zxid == epoch + 2
     with pytest.raises(DamagedFile, match=r"log\.1, offset \d+: zxid 0xbb800000004 after 0xbb800000002"):
-        after(tmp_path, *entries)
+        load_with_log(tmp_path, *entries)
 
 
 @pytest.mark.parametrize("form", [{"digest": (9, 2, 1)}, {"zxid": 9}], ids=["3.6", "3.9 without digests"])

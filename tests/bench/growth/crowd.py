@@ -55,7 +55,7 @@ class Crowd:
 
 
 @contextmanager
-def connected(addresses: Sequence[Address], clients: int, watches_each: int) -> Iterator[Crowd]:
+def connect_crowd(addresses: Sequence[Address], clients: int, watches_each: int) -> Iterator[Crowd]:
     """Connect client n to server n modulo their number. At the end the clients disappear without closing their
     sessions."""
     context = multiprocessing.get_context("spawn")

@@ -15,7 +15,7 @@ from coord.cli.bench.scenario import Scenario, run_scenario, znode_fixture
 from coord_client.sync import connect
 from coord_protocol.address import Address
 from tests.bench.ensembles import SIZE, Ensemble, Layout
-from tests.bench.growth.crowd import CROWD_TIMEOUT, Crowd, connected
+from tests.bench.growth.crowd import CROWD_TIMEOUT, Crowd, connect_crowd
 from tests.bench.growth.figures import Round
 from tests.bench.growth.trees import write_directories
 from tests.bench.trace.marks import Span
@@ -50,7 +50,7 @@ def measure(axis: str, size: int, duration: float) -> Round:
             _start(ensemble)
         else:
             empty = _start(ensemble)
-        with connected(ensemble.addresses, clients, size // clients if axis == "watches" else 0) as crowd:
+        with connect_crowd(ensemble.addresses, clients, size // clients if axis == "watches" else 0) as crowd:
             memory = ensemble.memory_megabytes()
             figures = {"memory": max(memory)}
             if axis != "members":

@@ -79,7 +79,7 @@ SYSTEM_CALLS: Final[Sequence[tuple[Count, object, str]]] = (
 """System calls of a busy server. The kernel counts them only for privileged users."""
 
 
-def before(owner: object, name: str, hook: Function) -> None:
+def hook_before(owner: object, name: str, hook: Function) -> None:
     """Call `hook` with the arguments of each call of a function, before that call."""
     function = getattr(owner, name)
 
@@ -90,7 +90,7 @@ def before(owner: object, name: str, hook: Function) -> None:
     setattr(owner, name, wrapper)
 
 
-def after(owner: object, name: str, hook: Function) -> None:
+def hook_after(owner: object, name: str, hook: Function) -> None:
     """Call `hook` with the result of each call of a function."""
     function = getattr(owner, name)
 
@@ -133,8 +133,8 @@ class PhaseRecorder:
             setattr(owner, name, self._counted(count, getattr(owner, name)))
         for phase, owner, name in PHASES:
             setattr(owner, name, self._timed(phase, getattr(owner, name)))
-        before(Replica, "apply", self._on_apply)
-        before(InputQueue, "post", self._on_post)
+        hook_before(Replica, "apply", self._on_apply)
+        hook_before(InputQueue, "post", self._on_post)
 
     def _enter(self, phase: Phase) -> None:
         self._phase = phase
@@ -185,13 +185,13 @@ class StepRecorder:
 
     def record_steps(self) -> None:
         between_turns(lambda: self._mark(Event.IDLE), self._on_turn)
-        after(Epoll, "poll", self._on_polled)
-        after(PortablePoller, "poll", self._on_polled)
-        before(RealFiles, "sync", lambda *_: self._mark(Event.FSYNC_BEGUN))
-        after(RealFiles, "sync", lambda _: self._mark(Event.FSYNC_ENDED))
-        before(SocketHub, "send", self._on_send)
-        before(Replica, "apply", self._on_apply)
-        before(SocketHub, "reply", self._on_reply)
+        hook_after(Epoll, "poll", self._on_polled)
+        hook_after(PortablePoller, "poll", self._on_polled)
+        hook_before(RealFiles, "sync", lambda *_: self._mark(Event.FSYNC_BEGUN))
+        hook_after(RealFiles, "sync", lambda _: self._mark(Event.FSYNC_ENDED))
+        hook_before(SocketHub, "send", self._on_send)
+        hook_before(Replica, "apply", self._on_apply)
+        hook_before(SocketHub, "reply", self._on_reply)
 
     def _mark(self, event: Event, index: int = 0) -> None:
         self._write(MARK.pack(event, perf_counter_ns(), index))

@@ -9,9 +9,9 @@ from coord.cli.tui.bindings import press
 from coord.cli.tui.data.view import ClusterView
 from coord.cli.tui.screen import render_report, render_screen
 from coord.cli.tui.state import PageState, RowSelection, UiState
-from tests.cli.tui.scene import model
+from tests.cli.tui.scene import build_view
 
-MODEL = model()
+VIEW = build_view()
 AT_ELECTION = UiState(PageState(selection=RowSelection("election /pool/leader")))
 
 Size = tuple[int, int | None]
@@ -32,7 +32,7 @@ def render(view: ClusterView, state: UiState, size: Size) -> str:
     return "\n".join("".join(segment.text for segment in line).rstrip() for line in lines)
 
 
-def after(*keys: str, start: UiState = UiState(), seen: ClusterView = MODEL) -> UiState:  # noqa: B008  (it is frozen)
+def press_keys(*keys: str, start: UiState = UiState(), seen: ClusterView = VIEW) -> UiState:  # noqa: B008  (it is frozen)
     state = start
     for key in keys:
         state = press(seen, state, key)

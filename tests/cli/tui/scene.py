@@ -217,7 +217,7 @@ def samples(count: int = 12) -> list[Sample]:
     return made
 
 
-def model(*, leases: Sequence[LeaseInfo] | None = None, lost: Mapping[int, str] | None = None) -> ClusterView:
+def build_view(*, leases: Sequence[LeaseInfo] | None = None, lost: Mapping[int, str] | None = None) -> ClusterView:
     """Return the model after twelve seconds.
 
     `lost`: members that have not answered since the fifth second, with their `why_silent`.

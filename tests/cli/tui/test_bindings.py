@@ -10,16 +10,16 @@ from coord.cli.tui.data.events import make_gap_event, make_tenure_events
 from coord.cli.tui.data.view import NOT_LOADED, ClusterView, HolderTimeline, PageData, Topic, identify_tenure
 from coord.cli.tui.listing import find_selected_id, follow_selection, list_events, list_holdings, list_row_ids
 from coord.cli.tui.state import PageKind, PageState, RowSelection, Sort, UiState
-from tests.cli.tui.rendering import AT_ELECTION, MODEL, after, render
-from tests.cli.tui.scene import LEASES, kazoo, lease_info, model, tenure
+from tests.cli.tui.rendering import AT_ELECTION, VIEW, press_keys, render
+from tests.cli.tui.scene import LEASES, build_view, kazoo, lease_info, tenure
 
 
 def paths(screen: UiState) -> list[str]:
-    return [holding.row.path or holding.holders[0].name for holding in list_holdings(MODEL, screen)]
+    return [holding.row.path or holding.holders[0].name for holding in list_holdings(VIEW, screen)]
 
 
 def test_sort_key_cycles_through_orders() -> None:
-    orders = [after(*["s"] * times, start=UiState(sort=Sort.REMAINING)).sort for times in range(5)]
+    orders = [press_keys(*["s"] * times, start=UiState(sort=Sort.REMAINING)).sort for times in range(5)]
 
     assert orders == [Sort.REMAINING, Sort.HOLDER, Sort.HELD, Sort.WAITING, Sort.PATH]
 
@@ -38,21 +38,21 @@ def test_first_lock_of_each_order(sort: Sort, first: str) -> None:
 
 
 def test_selection_stops_at_both_ends() -> None:
-    rows = list_row_ids(MODEL, UiState())
+    rows = list_row_ids(VIEW, UiState())
 
-    assert find_selected_id(MODEL, after("up", "k", "page-up")) == rows[0]
-    assert find_selected_id(MODEL, after("end", "down", "j")) == rows[-1]
-    assert find_selected_id(MODEL, after("down", "j", "up")) == rows[1]
+    assert find_selected_id(VIEW, press_keys("up", "k", "page-up")) == rows[0]
+    assert find_selected_id(VIEW, press_keys("end", "down", "j")) == rows[-1]
+    assert find_selected_id(VIEW, press_keys("down", "j", "up")) == rows[1]
 
 
-def test_selection_keeps_its_holding_after_sorting() -> None:
-    chosen = after("down", "down")
+def test_selection_keeps_its_row_after_sorting() -> None:
+    chosen = press_keys("down", "down")
 
-    assert after("s", start=chosen).page.selection.row_id == chosen.page.selection.row_id
+    assert press_keys("s", start=chosen).page.selection.row_id == chosen.page.selection.row_id
 
 
 def test_filter_receives_all_keys_until_enter() -> None:
-    screen = after("/", *"pool", "x", "backspace", "enter")
+    screen = press_keys("/", *"pool", "x", "backspace", "enter")
 
     assert screen.page.filter_text == "pool"
     assert not screen.is_typing
@@ -64,26 +64,26 @@ def test_filter_matches_holder_names() -> None:
 
 
 def test_escape_clears_filter() -> None:
-    assert after("/", "a", "b", "esc") == UiState()
-    assert after("esc", start=UiState(PageState(filter_text="ab"))) == UiState()
+    assert press_keys("/", "a", "b", "esc") == UiState()
+    assert press_keys("esc", start=UiState(PageState(filter_text="ab"))) == UiState()
 
 
 def test_q_is_a_letter_in_the_filter() -> None:
-    assert after("/", "q").page.filter_text == "q"
-    assert after("q").is_done
+    assert press_keys("/", "q").page.filter_text == "q"
+    assert press_keys("q").is_done
 
 
 def test_enter_shows_details_and_escape_returns() -> None:
-    looking = after("down", "enter")
+    looking = press_keys("down", "enter")
 
     assert looking.page.subject == "/services/api/10.0.2.7:8080"
-    assert after("esc", start=looking).page.subject == ""
-    assert after("s", start=looking) == looking, "there is nothing to sort"
+    assert press_keys("esc", start=looking).page.subject == ""
+    assert press_keys("s", start=looking) == looking, "there is nothing to sort"
 
 
 def test_events_can_be_filtered_but_gaps_stay() -> None:
-    screen = after("3", "/", *"expired", "enter")
-    with_more_gaps = replace(MODEL, events=[make_gap_event(1, NOT_LOADED), *MODEL.events])
+    screen = press_keys("3", "/", *"expired", "enter")
+    with_more_gaps = replace(VIEW, events=[make_gap_event(1, NOT_LOADED), *VIEW.events])
 
     assert [event.topic for event in list_events(with_more_gaps, screen)] == [Topic.LOSS, Topic.GAP]
 
@@ -92,36 +92,36 @@ def test_hand_overs_do_not_bury_a_loss_in_the_events_or_in_the_timeline() -> Non
     routine = [tenure("w", n, n, n + 0.5, DeletionReason.RELEASED) for n in range(300, 100, -1)]
     lost = tenure("victim", 9, -9, -8, DeletionReason.EXPIRED)
     timeline = HolderTimeline("/pool/leader", routine, None, 1)
-    seen = replace(MODEL, events=sorted(make_tenure_events([*routine, lost])), page=PageData(timeline), losses=[lost])
+    seen = replace(VIEW, events=sorted(make_tenure_events([*routine, lost])), page=PageData(timeline), losses=[lost])
 
     for keys in "", "3", "enter":
-        assert "victim" in render(seen, after(*keys.split(), start=AT_ELECTION, seen=seen), (80, 24))
-    assert after("enter", "n", start=AT_ELECTION, seen=seen).page.selection.row_id == identify_tenure(lost)
-    assert len(list_events(seen, after("3", "a", seen=seen))) == len(seen.events)
+        assert "victim" in render(seen, press_keys(*keys.split(), start=AT_ELECTION, seen=seen), (80, 24))
+    assert press_keys("enter", "n", start=AT_ELECTION, seen=seen).page.selection.row_id == identify_tenure(lost)
+    assert len(list_events(seen, press_keys("3", "a", seen=seen))) == len(seen.events)
 
 
 def test_event_leads_to_its_lock_and_escape_restores_each_page() -> None:
-    filtered = after("3", "/", *"w4", "enter", "j")
-    details = after("enter", start=filtered)
+    filtered = press_keys("3", "/", *"w4", "enter", "j")
+    details = press_keys("enter", start=filtered)
 
     assert details.page == PageState(PageKind.DETAILS, "/pool/leader")
-    assert after("esc", start=details) == filtered
-    assert after("esc", "esc", start=filtered) == UiState()
+    assert press_keys("esc", start=details) == filtered
+    assert press_keys("esc", "esc", start=filtered) == UiState()
 
 
 def test_newest_event_stays_selected_until_the_user_scrolls() -> None:
-    assert after("3", "j").page.selection.row_id == MODEL.events[-2].id
-    assert after("3", "j", "k").page.selection.row_id is None
+    assert press_keys("3", "j").page.selection.row_id == VIEW.events[-2].id
+    assert press_keys("3", "j", "k").page.selection.row_id is None
 
 
 def test_enter_in_the_tree_opens_the_children_or_the_value() -> None:
-    assert after("4", "enter").page == PageState(PageKind.TREE, "/bank")
-    assert after("4", "v").page == PageState(PageKind.VALUE, "/bank")
-    assert after("4", "j", "j", "enter").page == PageState(PageKind.VALUE, "/config")
+    assert press_keys("4", "enter").page == PageState(PageKind.TREE, "/bank")
+    assert press_keys("4", "v").page == PageState(PageKind.VALUE, "/bank")
+    assert press_keys("4", "j", "j", "enter").page == PageState(PageKind.VALUE, "/config")
 
 
 def with_locks(*numbers: int) -> ClusterView:
-    return model(leases=[lease_info(number, "w", kazoo(f"/order-{number}", 0)) for number in numbers])
+    return build_view(leases=[lease_info(number, "w", kazoo(f"/order-{number}", 0)) for number in numbers])
 
 
 @pytest.mark.parametrize(
@@ -137,7 +137,7 @@ def with_locks(*numbers: int) -> ClusterView:
 )
 def test_selection_keeps_its_position_when_its_row_disappears(views: list[tuple[int, ...]], expected: int) -> None:
     view = with_locks(1, 2, 3, 4, 5, 6)
-    state = after("j", "j", "j", seen=view)
+    state = press_keys("j", "j", "j", seen=view)
 
     for numbers in views:
         view = with_locks(*numbers)
@@ -148,33 +148,33 @@ def test_selection_keeps_its_position_when_its_row_disappears(views: list[tuple[
 
 def test_selection_among_the_waiters_keeps_its_position_too() -> None:
     def with_contenders(*numbers: int) -> ClusterView:
-        return model(leases=[lease_info(number, "w", kazoo("/hot", number)) for number in numbers])
+        return build_view(leases=[lease_info(number, "w", kazoo("/hot", number)) for number in numbers])
 
-    state = after("enter", "j", "j", seen=with_contenders(1, 2, 3, 4))
+    state = press_keys("enter", "j", "j", seen=with_contenders(1, 2, 3, 4))
 
     assert find_selected_id(with_contenders(1, 2, 4), state) == kazoo("/hot", 4)
 
 
 def test_help_returns_to_the_page_that_it_has_covered() -> None:
-    tree = after("4", "j")
+    tree = press_keys("4", "j")
 
-    assert after("?", start=tree).page.kind is PageKind.HELP
-    assert after("?", "?", start=tree) == after("?", "esc", start=tree) == tree
+    assert press_keys("?", start=tree).page.kind is PageKind.HELP
+    assert press_keys("?", "?", start=tree) == press_keys("?", "esc", start=tree) == tree
 
 
 def test_lease_without_znodes_can_be_revoked_from_its_details() -> None:
     start = UiState(PageState(filter_text="maintenance"))
 
-    assert confirmed(after("enter", *"xyes", "enter", start=start)) == "maintenance window"
+    assert confirmed(press_keys("enter", *"xyes", "enter", start=start)) == "maintenance window"
 
 
 def test_past_holder_cannot_be_ended() -> None:
-    assert after("enter", "end", "x", start=AT_ELECTION).confirmation is None
+    assert press_keys("enter", "end", "x", start=AT_ELECTION).confirmation is None
 
 
 def test_idle_sessions_are_shown_on_demand() -> None:
     assert "watcher of nothing" not in paths(UiState())
-    assert "watcher of nothing" in paths(after("a"))
+    assert "watcher of nothing" in paths(press_keys("a"))
 
 
 def test_keys_without_rows_do_nothing() -> None:
@@ -187,21 +187,26 @@ def confirmed(screen: UiState) -> str | None:
 
 
 def test_question_keeps_its_target_when_the_list_changes() -> None:
-    assert confirmed(after(*"yes", "enter", start=after("x", start=AT_ELECTION), seen=model(leases=LEASES[1:]))) == "w1"
+    assert (
+        confirmed(
+            press_keys(*"yes", "enter", start=press_keys("x", start=AT_ELECTION), seen=build_view(leases=LEASES[1:]))
+        )
+        == "w1"
+    )
 
 
 @pytest.mark.parametrize("keys", ["x", "x y", "x y e s esc", "x y e s s", "x y e s backspace", "p r o x y"])
 def test_only_the_whole_answer_confirms(keys: str) -> None:
-    assert after(*keys.split(), "enter").confirmation is None
+    assert press_keys(*keys.split(), "enter").confirmation is None
 
 
 def test_row_of_one_of_several_holders_revokes_that_holder() -> None:
-    assert confirmed(after(*"Gxyes", "enter", start=UiState(PageState(filter_text="loader 1")))) == "loader 1"
+    assert confirmed(press_keys(*"Gxyes", "enter", start=UiState(PageState(filter_text="loader 1")))) == "loader 1"
 
 
 def test_one_of_several_holders_or_a_waiting_client_must_be_selected() -> None:
-    choosing = after("x", start=UiState(PageState(selection=RowSelection("problem semaphore /downloads"))))
+    choosing = press_keys("x", start=UiState(PageState(selection=RowSelection("problem semaphore /downloads"))))
 
     assert choosing.confirmation is None
-    assert confirmed(after(*"jxyes", "enter", start=choosing)) == "loader 1"
-    assert confirmed(after(*"Gxyes", "enter", start=choosing)) == "loader 3"
+    assert confirmed(press_keys(*"jxyes", "enter", start=choosing)) == "loader 1"
+    assert confirmed(press_keys(*"Gxyes", "enter", start=choosing)) == "loader 3"

@@ -26,7 +26,7 @@ from coord.core.state.znodes.quotas import Quota, QuotaUse
 from coord.core.state.znodes.sizes import Size
 from coord.core.status import OverloadedLock
 from coord_protocol.extensions import LeaseInfo
-from tests.cli.tui.rendering import AT_ELECTION, MODEL, after, render, render_segments
+from tests.cli.tui.rendering import AT_ELECTION, VIEW, press_keys, render, render_segments
 from tests.cli.tui.scene import ADDRESSES, NOON_MS, PERMIT, candidate, kazoo, lease_info, status, tenure
 
 USUAL = (80, 24)
@@ -139,7 +139,7 @@ def test_leader_and_worst_problem_are_visible(scene: str) -> None:
 def test_problem_leads_to_its_details(scene: dict[str, Any], page: PageKind, text: str) -> None:
     view = observe(**scene)
 
-    state = after("enter", seen=view)
+    state = press_keys("enter", seen=view)
 
     assert state.page.kind is page
     assert text in render(view, state, USUAL)
@@ -159,7 +159,7 @@ def test_problems_are_listed_worst_first() -> None:
 def test_each_problem_is_reachable_while_the_worst_stays_visible() -> None:
     view = observe(old=[*STUCK, *make_locks(6)], new=[lease_info(9, "frozen", "/key", remaining=1)])
 
-    state = after(*"j" * 7, seen=view)
+    state = press_keys(*"j" * 7, seen=view)
 
     assert read_selected(view, state).startswith("/stuck held for")
     assert "frozen is not renewing" in render(view, state, USUAL)
@@ -180,7 +180,7 @@ def test_holders_are_not_blamed_for_a_lost_quorum() -> None:
 
 
 def test_rates_are_labelled_as_those_of_the_cluster_and_count_refusals_separately() -> None:
-    assert re.search(r"cluster: locks/s 300 +timeouts/min 11 +refusals/min 120", render(MODEL, UiState(), (120, 24)))
+    assert re.search(r"cluster: locks/s 300 +timeouts/min 11 +refusals/min 120", render(VIEW, UiState(), (120, 24)))
 
 
 def test_zookeeper_server_is_explained() -> None:
@@ -191,25 +191,25 @@ def test_zookeeper_server_is_explained() -> None:
 
 def test_each_row_of_a_large_group_is_reachable_while_the_other_groups_stay() -> None:
     view = observe(old=make_reservations(12), new=make_locks(50))
-    state = after("tab", seen=view)
+    state = press_keys("tab", seen=view)
 
     for number in range(12):
         assert read_selected(view, state).startswith(f"/gpus/{number:03}")
         assert {"/pool/leader", "/accounts/0000"} <= set(render(view, state, USUAL).split())
-        state = after("j", start=state, seen=view)
+        state = press_keys("j", start=state, seen=view)
 
 
 def test_tab_cycles_through_the_problems_and_the_groups() -> None:
     view = observe(old=[*STUCK, *make_reservations(9)], rows=[DEAD])
 
-    paths = [read_selected(view, after(*["tab"] * presses, seen=view)).split()[0] for presses in range(6)]
+    paths = [read_selected(view, press_keys(*["tab"] * presses, seen=view)).split()[0] for presses in range(6)]
 
     assert paths == ["/stuck", "/pool/leader", "/gpus/000", "/stuck", "/pool/workers/ann", "/stuck"]
 
 
 def test_selection_stays_on_a_holder_when_another_leaves_and_a_problem_appears() -> None:
     loaders = [lease_info(20 + number, f"loader-{number}", kazoo("/s", number, PERMIT)) for number in range(3)]
-    state = after("j", "j", seen=observe(new=loaders))
+    state = press_keys("j", "j", seen=observe(new=loaders))
 
     view = observe(new=loaders[1:], rows=[DEAD, FULL])
 
@@ -268,8 +268,8 @@ def test_bar_is_readable_by_its_characters_alone(
 
 
 def test_wide_screen_shows_the_token_the_waiters_and_the_timeline_of_the_selected_row() -> None:
-    assert re.search(r"(?s)token +48001.*waiting +w2.*w4 +·+━+✗", render(MODEL, AT_ELECTION, (160, 24)))
-    assert "✗" not in render(MODEL, after("tab", "tab", start=AT_ELECTION), (160, 24))
+    assert re.search(r"(?s)token +48001.*waiting +w2.*w4 +·+━+✗", render(VIEW, AT_ELECTION, (160, 24)))
+    assert "✗" not in render(VIEW, press_keys("tab", "tab", start=AT_ELECTION), (160, 24))
 
 
 def test_queues_have_a_page_of_their_own() -> None:
@@ -277,8 +277,8 @@ def test_queues_have_a_page_of_their_own() -> None:
 
     assert "/jobs" not in render(view, UiState(), USUAL)
     assert "/jobs/24" in render(view, UiState(), (80, None))
-    assert read_selected(view, after("2", "end", seen=view)) == "queue /mail 74 dead"
-    assert after("2", "end", "enter", seen=view).page == PageState(PageKind.DETAILS, "/mail", RecipeKind.QUEUE)
+    assert read_selected(view, press_keys("2", "end", seen=view)) == "queue /mail 74 dead"
+    assert press_keys("2", "end", "enter", seen=view).page == PageState(PageKind.DETAILS, "/mail", RecipeKind.QUEUE)
 
 
 @pytest.mark.parametrize(
@@ -321,13 +321,13 @@ def test_busy_lock_hides_no_change_of_leader(
     busy = [ClusterEvent(NOON_MS, number, Topic.HAND_OVER, "w acquired /hot", "") for number in range(50)]
     view = replace(observe(), events=sorted([*make_tenure_events(tenures), *busy]))
 
-    screen = render(view, after(page, seen=view), USUAL)
+    screen = render(view, press_keys(page, seen=view), USUAL)
 
     assert re.findall(r"Z (.*) /pool/leader", screen)[0] == newest
 
 
-def test_selection_moves_from_a_cleared_problem_to_its_holding() -> None:
-    state = after("j", "k", seen=observe(old=STUCK))
+def test_selection_moves_from_a_cleared_problem_to_its_row() -> None:
+    state = press_keys("j", "k", seen=observe(old=STUCK))
 
     view = observe(new=STUCK)
 

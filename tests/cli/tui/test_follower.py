@@ -27,14 +27,14 @@ async def client(coord_address: str) -> AsyncIterator[Client]:
 
 
 async def updated(follower: HistoryFollower, client: Client, seconds: float = TEST_TIMEOUT) -> ClusterView:
-    model = ClusterView(time.time_ns() // 1_000_000, rows=build_rows(await client.leases.list(), {}))
-    await follower.update([client], model, seconds)
-    return follower.add_to(model)
+    view = ClusterView(time.time_ns() // 1_000_000, rows=build_rows(await client.leases.list(), {}))
+    await follower.update([client], view, seconds)
+    return follower.add_to(view)
 
 
-def stories(model: ClusterView) -> list[str]:
+def stories(view: ClusterView) -> list[str]:
     """Return the holder, the topic and the path of each event."""
-    return [f"{event.text.split()[0]} {event.topic} {event.path}".strip() for event in model.events]
+    return [f"{event.text.split()[0]} {event.topic} {event.path}".strip() for event in view.events]
 
 
 async def hold_briefly(client: Client, name: str, path: str = LOCK) -> None:
@@ -66,11 +66,11 @@ async def test_loss_names_the_lock_and_the_reason_but_no_waiting_client(client: 
     (holder,) = lease.znodes
     await Admin(client).revoke_lease(lease.lease_id)
 
-    model = await updated(HistoryFollower(), client)
+    view = await updated(HistoryFollower(), client)
 
-    assert stories(model) == [f"holder hand-over {LOCK}", f"holder loss {LOCK}"]
-    assert "revoked" in model.events[-1].why
-    assert not any(holder in event.text for event in model.events)
+    assert stories(view) == [f"holder hand-over {LOCK}", f"holder loss {LOCK}"]
+    assert "revoked" in view.events[-1].why
+    assert not any(holder in event.text for event in view.events)
 
 
 async def test_take_over_is_an_event_and_restarts_the_hold(client: Client) -> None:
@@ -83,11 +83,11 @@ async def test_take_over_is_an_event_and_restarts_the_hold(client: Client) -> No
 
     async with lease.take_over() as held:
         _, stat = await client.get(held.znode)
-        model = await updated(follower, client)
+        view = await updated(follower, client)
         timeline = await read_timeline(client, timeline, RecipeKind.LOCK)
 
-    assert model.held_since == {held.znode: stat.mtime}
-    assert {event.text: event.why for event in model.events} == {
+    assert view.held_since == {held.znode: stat.mtime}
+    assert {event.text: event.why for event in view.events} == {
         f"task acquired {LOCK}": "",
         f"task handed over {LOCK}": "taken over by web",
         f"web acquired {LOCK}": "",
@@ -117,9 +117,9 @@ async def test_holder_holds_since_the_hand_over_and_not_since_it_has_queued(
     await client.delete(first)
     await client.create("/later", ephemeral=True)
 
-    model = await updated(HistoryFollower(), client)
+    view = await updated(HistoryFollower(), client)
 
-    assert (model.held_since[second] or 0) >= (await client.get(second)).stat.ctime + 40
+    assert (view.held_since[second] or 0) >= (await client.get(second)).stat.ctime + 40
 
 
 async def test_erased_history_is_a_gap(client: Client) -> None:
@@ -142,12 +142,12 @@ async def test_too_many_hand_overs_are_a_gap_and_hide_no_older_loss(
         await hold_briefly(client, name)
 
     first = await updated(follower, client, 0.0)
-    model = await updated(follower, client)
+    view = await updated(follower, client)
 
     assert Topic.GAP in {event.topic for event in first.events}, "the first update has not reached the loss"
-    assert {"victim loss /quiet", "GAP gap", f"h hand-over {LOCK}"} <= set(stories(model))
-    assert f"a hand-over {LOCK}" not in stories(model)
-    assert [each.name for each in model.list_past_holders("/quiet")] == ["victim"]
+    assert {"victim loss /quiet", "GAP gap", f"h hand-over {LOCK}"} <= set(stories(view))
+    assert f"a hand-over {LOCK}" not in stories(view)
+    assert [each.name for each in view.list_past_holders("/quiet")] == ["victim"]
 
 
 async def test_too_many_hand_overs_hide_no_new_leader(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -190,9 +190,9 @@ async def test_hand_overs_displace_no_loss(client: Client, coord_address: str, m
     for name in "abc":
         await hold_briefly(client, name)
 
-    model = await updated(HistoryFollower(), client)
+    view = await updated(HistoryFollower(), client)
 
-    assert sorted(event.topic for event in model.events) == [Topic.GAP, *[Topic.HAND_OVER] * 3, Topic.LOSS]
+    assert sorted(event.topic for event in view.events) == [Topic.GAP, *[Topic.HAND_OVER] * 3, Topic.LOSS]
 
 
 async def test_failed_read_is_named(coord_address: str) -> None:
@@ -228,6 +228,21 @@ async def test_contender_behind_a_persistent_znode_waits_until_that_znode_is_del
     assert (len(granted.holders), len(granted.waiters)) == (1, 0)
 
 
+async def test_blocked_contender_is_forgotten_when_it_leaves(client: Client) -> None:
+    """Sequence numbers start again in a new parent, so a later holder can have the same znode."""
+    follower = HistoryFollower()
+    await client.create(f"{LOCK}/lock-", sequence=True, make_parents=True)
+    contender = await client.create(f"{LOCK}/lock-", ephemeral=True, sequence=True)
+    with_contender = ClusterView(0, rows=build_rows(await client.leases.list(), {}))
+    await updated(follower, client)
+    assert not follower.add_to(with_contender).rows[0].holders
+
+    await client.delete(contender)
+    await updated(follower, client)
+
+    assert follower.add_to(with_contender).rows[0].holders
+
+
 async def test_waiter_behind_a_hidden_holder_is_not_said_to_have_acquired_the_lock(client: Client) -> None:
     await client.ensure_path(LOCK)
     await client.create(f"{LOCK}/lock-", acl=[ACL(Permission.WRITE, "world", "anyone")], ephemeral=True, sequence=True)
@@ -244,9 +259,9 @@ async def test_end_of_a_lease_before_the_start_comes_from_the_history(client: Cl
     await lease.acquire(60)
     await lease.release()
     follower = HistoryFollower()
-    model = ClusterView(time.time_ns() // 1_000_000, last_leased={LOCK: 0})
+    sampled = ClusterView(time.time_ns() // 1_000_000, last_leased={LOCK: 0})
 
     for _ in range(2):
-        await follower.update([client], model, TEST_TIMEOUT)
-        view = follower.add_to(model)
+        await follower.update([client], sampled, TEST_TIMEOUT)
+        view = follower.add_to(sampled)
         assert view.last_leased == {LOCK: view.events[-1].at_ms}

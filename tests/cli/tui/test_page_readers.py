@@ -167,9 +167,9 @@ async def test_details_of_a_queue_list_its_items(coord_address: str) -> None:
             async with client.queue("/jobs", max_attempts=1).take():
                 raise ValueError("503")
         timeline = await read_timeline(client, HolderTimeline("/jobs"), RecipeKind.QUEUE)
-    model = ClusterView(0, rows=[Row("/jobs", RecipeKind.QUEUE)], page=PageData(timeline))
+    view = ClusterView(0, rows=[Row("/jobs", RecipeKind.QUEUE)], page=PageData(timeline))
 
-    text = render(model, UiState(PageState(PageKind.DETAILS, "/jobs"), (PageState(),)), (120, 24))
+    text = render(view, UiState(PageState(PageKind.DETAILS, "/jobs"), (PageState(),)), (120, 24))
 
     assert re.search(rf"{dead} +dead .*ValueError: 503 +bad job\n +{due} +due .*good job", text)
 

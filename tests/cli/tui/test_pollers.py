@@ -87,10 +87,10 @@ async def test_list_that_takes_too_long_is_shown_in_part(coord_address: str, mon
         async with asking(coord_address) as cluster:
             monkeypatch.setattr(pages, "MAX_PAGE_ITEMS", 1)
             monkeypatch.setattr(pollers, "ANSWER_TIMEOUT", 0.2)
-            model = Samples().observe(await cluster.take_sample())
+            view = Samples().observe(await cluster.take_sample())
 
-    assert "/lock" in [holding.path for holding in model.rows]
-    assert "coord session list" in model.why_incomplete
+    assert "/lock" in [row.path for row in view.rows]
+    assert "coord session list" in view.why_incomplete
 
 
 async def test_server_of_another_cluster_is_not_used(coord_address: str, tmp_path: Path) -> None:
@@ -152,11 +152,11 @@ async def test_server_without_quorum_still_reports_its_status(tmp_path: Path) ->
 
         with trio.fail_after(TEST_TIMEOUT):
             while True:
-                model = Samples().observe(await cluster.take_sample())
-                if model.are_rows_old and model.diagnosis and model.answering_count == 1:
+                view = Samples().observe(await cluster.take_sample())
+                if view.are_rows_old and view.diagnosis and view.answering_count == 1:
                     break
                 await trio.sleep(0.05)
-        assert model.diagnosis.summary == "quorum lost: 1 of 3 members runs"
+        assert view.diagnosis.summary == "quorum lost: 1 of 3 members runs"
 
         await servers.start(1)
         with trio.fail_after(TEST_TIMEOUT):

@@ -37,17 +37,17 @@ async def observed(client: Client, reader: ZnodeCache | None = None) -> ClusterV
     return Samples().observe(Sample(0.0, [], leases, reader.infos))
 
 
-def summary(model: ClusterView) -> dict[str, str]:
-    return {each.path: " ".join([each.kind, *(one.name for one in each.holders)]) for each in model.rows if each.path}
+def summary(view: ClusterView) -> dict[str, str]:
+    return {each.path: " ".join([each.kind, *(one.name for one in each.holders)]) for each in view.rows if each.path}
 
 
 async def until_znodes(client: Client, number: int) -> Row:
-    """Wait for this number of ephemeral znodes, and return the only holding that has any."""
+    """Wait for this number of ephemeral znodes, and return the only row that has any."""
     with trio.fail_after(TEST_TIMEOUT):
         while sum(len(lease.znodes) for lease in await client.leases.list()) != number:
             await trio.sleep(0.02)
-    (holding,) = [holding for holding in (await observed(client)).rows if holding.path]
-    return holding
+    (row,) = [row for row in (await observed(client)).rows if row.path]
+    return row
 
 
 async def test_recipes_of_coord(coord_address: str) -> None:
@@ -87,10 +87,10 @@ async def test_age_of_a_contender_is_not_the_exact_hold_after_a_take_over(coord_
         lease = client.lock("/a").lease("task")
         await lease.acquire(60)
         async with lease.take_over():
-            model = await observed(client)
+            view = await observed(client)
 
-    (holder,) = [row.holders[0] for row in model.rows if row.path == "/a"]
-    hold = model.find_hold(holder)
+    (holder,) = [row.holders[0] for row in view.rows if row.path == "/a"]
+    hold = view.find_hold(holder)
     assert hold is not None
     assert not hold.is_exact
 
@@ -100,13 +100,13 @@ async def test_recipes_of_kazoo_are_shown_with_names_at_80_columns(coord_address
     kazoo.ReadLock("/r", "reader").acquire()
 
     async with connect(coord_address) as client:
-        model = await observed(client)
+        view = await observed(client)
 
-    assert summary(model) == {
+    assert summary(view) == {
         "/reports/nightly": "lock billing-7d9f8c6b54-x2x9q",
         "/r": "lock reader",
     }
-    words = render(model, UiState(PageState(filter_text="billing")), (80, 24)).split()
+    words = render(view, UiState(PageState(filter_text="billing")), (80, 24)).split()
     assert "/reports/nightly billing-7d9f8c6b54-x2x9q" in " ".join(words)
 
 
@@ -125,11 +125,11 @@ async def test_first_contenders_of_our_semaphore_hold_its_permits(coord_address:
         for name in "ab":
             await client.lock("/s", permits=2, name=name).acquire()
         nursery.start_soon(client.lock("/s", permits=2, name="c").acquire)
-        holding = await until_znodes(client, 3)
+        row = await until_znodes(client, 3)
         nursery.cancel_scope.cancel()
 
-    assert (holding.path, holding.kind, holding.permits, len(holding.holders)) == ("/s", "semaphore", 2, 2)
-    assert [each.name for each in holding.owners] == ["a", "b", "c"]
+    assert (row.path, row.kind, row.permits, len(row.holders)) == ("/s", "semaphore", 2, 2)
+    assert [each.name for each in row.owners] == ["a", "b", "c"]
 
 
 @asynccontextmanager
@@ -152,11 +152,11 @@ async def test_mutex_of_curator_is_a_lock(coord_address: str) -> None:
     async with connect(coord_address) as client, curator(coord_address, "mutex"):
         await until_znodes(client, 1)
         async with curator(coord_address, "mutex"):
-            holding = await until_znodes(client, 2)
+            row = await until_znodes(client, 2)
 
-    assert (holding.path, holding.kind, len(holding.holders), len(holding.waiters)) == ("/c", "lock", 1, 1)
-    assert holding.holders[0].lease.lease_id < holding.waiters[0].lease.lease_id
-    assert holding.holders[0].stored_name
+    assert (row.path, row.kind, len(row.holders), len(row.waiters)) == ("/c", "lock", 1, 1)
+    assert row.holders[0].lease.lease_id < row.waiters[0].lease.lease_id
+    assert row.holders[0].stored_name
 
 
 async def test_long_binary_and_forbidden_data_is_no_name(coord_address: str, kazoo: KazooClient) -> None:
@@ -197,6 +197,23 @@ async def test_reads_per_sample_are_limited_and_start_with_the_oldest_locks(
         assert set(reader.infos) == set(locks[:2])
         await observed(client, reader)
         assert set(reader.infos) == {plain, *locks}
+
+
+async def test_known_znodes_are_checked_in_turn(coord_address: str) -> None:
+    cache = ZnodeCache()
+    paths = [f"/online-{number}" for number in range(znode_cache.MAX_CHECKS_PER_SAMPLE + 1)]
+    async with connect(coord_address) as client:
+        for path in paths:
+            await client.create(path, b"old", ephemeral=True)
+        await observed(client, cache)
+        for path in paths:
+            await client.delete(path)
+            await client.create(path, b"new", ephemeral=True)
+
+        await observed(client, cache)
+        await observed(client, cache)
+
+    assert {info.data for info in cache.infos.values()} == {b"new"}
 
 
 async def test_znode_that_its_session_has_created_again_is_read_again(coord_address: str) -> None:

@@ -8,7 +8,7 @@ from coord.cli.tui.revocation import explain_missing_rights, revoke
 from coord.cli.tui.state import UiState
 from coord_client import Client, LeaseInfo, connect
 from tests.cli.tui.rendering import render
-from tests.cli.tui.scene import model
+from tests.cli.tui.scene import build_view
 from tests.cli.tui.tmux import terminal, watching
 
 
@@ -44,7 +44,7 @@ async def test_missing_rights_give_the_remedy_unless_another_client_has_them(rem
         notice = await revoke([client], lease, cluster_id)
 
         assert "was not revoked: only for operators" in notice
-        shown = render(model(), UiState(notice=notice), (40, 10))
+        shown = render(build_view(), UiState(notice=notice), (40, 10))
         assert "COORD_AUTH=digest:super:PASSWORD" in shown
         assert "--profile" in shown
         assert await revoke([client, other], lease, cluster_id) == f"revoked lease {lease.lease_id:#x}"

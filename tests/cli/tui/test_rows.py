@@ -13,9 +13,9 @@ from coord_protocol.locks import Mark
 from tests.cli.tui.scene import candidate, kazoo, lease_info
 
 
-def the_holding(*leases: LeaseInfo) -> Row:
-    (holding,) = build_rows(leases, {})
-    return holding
+def build_only_row(*leases: LeaseInfo) -> Row:
+    (row,) = build_rows(leases, {})
+    return row
 
 
 def names(contenders: Sequence[Owner]) -> list[str]:
@@ -34,11 +34,11 @@ def test_numbered_siblings_form_a_queue(name: str, kind: str) -> None:
     """Only the number counts: the rest of the name is random, and sessions are not in queue order."""
     leases = [lease_info(1, "third", "/a/" + name.format(30)), lease_info(2, "first", "/a/" + name.format(4))]
 
-    holding = the_holding(*leases, lease_info(3, "second", "/a/" + name.format(5)))
+    row = build_only_row(*leases, lease_info(3, "second", "/a/" + name.format(5)))
 
-    assert (holding.path, holding.kind) == ("/a", kind)
-    assert names(holding.holders) == ["first"]
-    assert names(holding.waiters) == ["second", "third"]
+    assert (row.path, row.kind) == ("/a", kind)
+    assert names(row.holders) == ["first"]
+    assert names(row.waiters) == ["second", "third"]
 
 
 @pytest.mark.parametrize(("reads", "writes"), [("__rlock__", "__lock__"), ("-__READ__", "-__WRIT__")])
@@ -48,31 +48,31 @@ def test_readers_before_a_writer_share_the_lock(reads: str, writes: str) -> None
         for number, pattern in enumerate([reads, reads, writes, reads], 1)
     ]
 
-    holding = the_holding(*leases)
+    row = build_only_row(*leases)
 
-    assert len(holding.holders) == 2
-    assert [each.lease.lease_id for each in holding.waiters] == [3, 4], "a reader behind a writer waits for it"
+    assert len(row.holders) == 2
+    assert [each.lease.lease_id for each in row.waiters] == [3, 4], "a reader behind a writer waits for it"
 
 
 @pytest.mark.parametrize("prefix", ["__lock__", "lock-"])
 def test_imported_contenders_with_negative_numbers_are_first(prefix: str) -> None:
     numbers = ["-2147483648", "-2147483647", "2147483647", "2147483648", "9999999999"]
 
-    holding = the_holding(*(lease_info(place, each, f"/a/{prefix}{each}") for place, each in enumerate(numbers, 1)))
+    row = build_only_row(*(lease_info(place, each, f"/a/{prefix}{each}") for place, each in enumerate(numbers, 1)))
 
-    assert names(holding.owners) == numbers
+    assert names(row.owners) == numbers
 
 
 def test_writer_in_front_holds_alone() -> None:
-    holding = the_holding(lease_info(1, "r", kazoo("/c", 2, "__rlock__")), lease_info(2, "w", kazoo("/c", 1)))
+    row = build_only_row(lease_info(1, "r", kazoo("/c", 2, "__rlock__")), lease_info(2, "w", kazoo("/c", 1)))
 
-    assert (names(holding.holders), names(holding.waiters)) == (["w"], ["r"])
+    assert (names(row.holders), names(row.waiters)) == (["w"], ["r"])
 
 
 def test_marked_candidate_makes_an_election_of_a_lock_that_kazoo_leads() -> None:
-    holding = the_holding(lease_info(1, "kazoo", kazoo("/e", 1)), lease_info(2, "ours", candidate("/e", 2)))
+    row = build_only_row(lease_info(1, "kazoo", kazoo("/e", 1)), lease_info(2, "ours", candidate("/e", 2)))
 
-    assert (holding.kind, names(holding.holders)) == (RecipeKind.ELECTION, ["kazoo"])
+    assert (row.kind, names(row.holders)) == (RecipeKind.ELECTION, ["kazoo"])
 
 
 @pytest.mark.parametrize(
@@ -82,7 +82,7 @@ def test_marked_candidate_makes_an_election_of_a_lock_that_kazoo_leads() -> None
 def test_other_siblings_have_a_row_each(name: str, kind: str) -> None:
     leases = [lease_info(number, f"w{number}", "/g/" + name.format(number), kind=kind) for number in (1, 2)]
 
-    rows = [(holding.path, names(holding.holders)) for holding in build_rows(leases, {})]
+    rows = [(row.path, names(row.holders)) for row in build_rows(leases, {})]
 
     assert sorted(rows) == [(f"/g/{name.format(number)}", [f"w{number}"]) for number in (1, 2)]
 
@@ -101,13 +101,13 @@ def test_mixed_recipes_hide_no_znode_and_share_no_id(znodes: set[str]) -> None:
 
 
 def test_longer_number_is_part_of_the_name() -> None:
-    assert the_holding(lease_info(1, "w", "/runs/20261125071500")).kind is RecipeKind.ZNODE
+    assert build_only_row(lease_info(1, "w", "/runs/20261125071500")).kind is RecipeKind.ZNODE
 
 
 def test_session_can_be_in_two_queues() -> None:
     both = lease_info(1, "w", kazoo("/a", 1), kazoo("/b", 2), "/w")
 
-    assert sorted((holding.path, holding.kind) for holding in build_rows([both], {})) == [
+    assert sorted((row.path, row.kind) for row in build_rows([both], {})) == [
         ("/a", RecipeKind.LOCK),
         ("/b", RecipeKind.LOCK),
         ("/w", RecipeKind.ZNODE),

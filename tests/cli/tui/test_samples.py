@@ -6,7 +6,7 @@ from typing import Any
 from coord.cli.tui.data.samples import NEVER_SEEN, Samples
 from coord.cli.tui.data.view import ClusterEvent, ClusterView, Sample, ServerAnswer, Topic
 from coord.core.status import EventKind, LockCounts
-from tests.cli.tui.scene import ADDRESSES, LEASES, NOON_MS, event, model, samples, status
+from tests.cli.tui.scene import ADDRESSES, LEASES, NOON_MS, build_view, event, samples, status
 
 
 def answer(member: int, at: float = 0.0, **said: Any) -> ServerAnswer:
@@ -39,28 +39,28 @@ def test_rates_are_differences_of_counters() -> None:
     first = [answer(1, 0.0, received=100, writes=10, write_ms=20.0), answer(2, 0.0, received=1000)]
     second = [answer(1, 2.0, received=140, writes=14, write_ms=26.0), answer(2, 2.0, received=1100)]
 
-    model = seen(first, second)
+    view = seen(first, second)
 
-    assert [member.requests for member in model.members] == [(None, 20.0), (None, 50.0)]
-    assert model.requests == (None, 70.0)
-    assert model.latency_ms == (None, 1.5)
+    assert [member.requests for member in view.members] == [(None, 20.0), (None, 50.0)]
+    assert view.requests == (None, 70.0)
+    assert view.latency_ms == (None, 1.5)
 
 
 def test_restarted_server_has_no_rate_at_first() -> None:
     """Its counters start at zero again, so the difference would be negative."""
     restarted = replace(answer(1), status=replace(status(1, received=3), uptime_s=0.5))
 
-    model = seen([answer(1, 0.0, received=100)], [restarted])
+    view = seen([answer(1, 0.0, received=100)], [restarted])
 
-    assert model.requests == (None, None)
+    assert view.requests == (None, None)
 
 
 def test_returned_server_has_no_rate_at_first() -> None:
     away = replace(answer(1, 0.0, received=100), why_silent="no answer", since=1.0)
 
-    model = seen([answer(1, 0.0, received=100)], [away], [answer(1, 2.0, received=500)])
+    view = seen([answer(1, 0.0, received=100)], [away], [answer(1, 2.0, received=500)])
 
-    assert model.requests == (None, None, None)
+    assert view.requests == (None, None, None)
 
 
 def test_sample_without_writes_has_no_latency() -> None:
@@ -71,53 +71,53 @@ def test_sample_without_writes_has_no_latency() -> None:
 
 
 def test_lag_is_relative_to_highest_known_commit_index() -> None:
-    model = seen([answer(1, applied=90), answer(2, applied=100), answer(3, applied=100)])
+    view = seen([answer(1, applied=90), answer(2, applied=100), answer(3, applied=100)])
 
-    assert [member.lag for member in model.members] == [10, 0, 0]
+    assert [member.lag for member in view.members] == [10, 0, 0]
 
 
 def test_round_trips_come_from_newest_leader() -> None:
     """An isolated former leader continues to report old values."""
     old, new = answer(1, leader=1, term=3), answer(2, leader=2, term=4)
 
-    model = seen([old, new])
+    view = seen([old, new])
 
-    assert [member.round_trip_ms for member in model.members][:2] == [0.3, None]
-    assert model.leader == 2
+    assert [member.round_trip_ms for member in view.members][:2] == [0.3, None]
+    assert view.leader == 2
 
 
 def test_no_leader_if_newest_term_has_none() -> None:
-    model = seen([answer(1, leader=2, term=7), answer(3, leader=None, term=8)])
+    view = seen([answer(1, leader=2, term=7), answer(3, leader=None, term=8)])
 
-    assert model.leader is None
+    assert view.leader is None
 
 
 def test_dead_leader_is_not_shown_as_leader() -> None:
     """Its last status says that it is the leader, but the answering members know better."""
     dead = replace(answer(2), why_silent="no answer", since=0.0)
 
-    model = seen([answer(1, leader=None, term=7), dead])
+    view = seen([answer(1, leader=None, term=7), dead])
 
-    assert model.leader is None
-    assert [(member.number, member.why_silent) for member in model.members] == [(1, ""), (2, "no answer")]
+    assert view.leader is None
+    assert [(member.number, member.why_silent) for member in view.members] == [(1, ""), (2, "no answer")]
 
 
 def test_member_with_two_addresses_is_shown_once() -> None:
     by_name = ServerAnswer("localhost:2181", status(1))
     by_address = ServerAnswer(ADDRESSES[1], None, "no answer", 0.0)
 
-    model = seen([by_address, by_name, answer(2), answer(3)])
+    view = seen([by_address, by_name, answer(2), answer(3)])
 
-    assert [member.address for member in model.members] == ["localhost:2181", ADDRESSES[2], ADDRESSES[3]]
+    assert [member.address for member in view.members] == ["localhost:2181", ADDRESSES[2], ADDRESSES[3]]
 
 
 def test_member_that_never_started_is_listed() -> None:
     said = status(1)
     said.members[3] = replace(said.members[3], client="")
 
-    model = seen([ServerAnswer(ADDRESSES[1], said), answer(2)])
+    view = seen([ServerAnswer(ADDRESSES[1], said), answer(2)])
 
-    assert [(member.number, member.why_silent) for member in model.members][2] == (3, NEVER_SEEN)
+    assert [(member.number, member.why_silent) for member in view.members][2] == (3, NEVER_SEEN)
 
 
 def test_silence_counts_from_last_answering_member() -> None:
@@ -128,24 +128,24 @@ def test_silence_counts_from_last_answering_member() -> None:
         replace(answer(2), why_silent="no answer", since=5.0),
     ]
 
-    model = samples.observe(Sample(9.0, dead, None))
+    view = samples.observe(Sample(9.0, dead, None))
 
-    assert model.answering_count == 0
-    assert model.silent_seconds == 4.0, "since the last of them fell silent"
-    assert model.sessions == 9, "what was heard last stays"
+    assert view.answering_count == 0
+    assert view.silent_seconds == 4.0, "since the last of them fell silent"
+    assert view.sessions == 9, "what was heard last stays"
 
 
 # Holdings.
 
 
-def test_last_holdings_are_kept_without_answers() -> None:
+def test_last_rows_are_kept_without_answers() -> None:
     samples = Samples()
     samples.observe(Sample(0.0, [answer(1)], LEASES))
 
-    model = samples.observe(Sample(1.0, [answer(1)], None))
+    view = samples.observe(Sample(1.0, [answer(1)], None))
 
-    assert model.rows
-    assert model.are_rows_old
+    assert view.rows
+    assert view.are_rows_old
 
 
 # Events.
@@ -159,9 +159,9 @@ def test_events_of_all_members_are_merged() -> None:
     ]
     known = [event(1.0, EventKind.ELECTION, "member 2 leads term 7", "member 1 was silent for 0.61 s")]
 
-    model = seen([answer(1, events=reported), answer(2, events=known)], [answer(1, events=reported)])
+    view = seen([answer(1, events=reported), answer(2, events=known)], [answer(1, events=reported)])
 
-    assert model.events == [
+    assert view.events == [
         ClusterEvent(NOON_MS + 1000, 0, Topic.MEMBER, "member 2 leads term 7", "member 1 was silent for 0.61 s"),
         ClusterEvent(NOON_MS + 3000, 0, Topic.MEMBER, "member 1 is back", ""),
     ]
@@ -190,7 +190,7 @@ def test_events_remain_after_their_member_has_died() -> None:
 
 
 def test_sample_data_has_all_members_answering() -> None:
-    assert model().answering_count == len(samples()[0].answers) == 3
+    assert build_view().answering_count == len(samples()[0].answers) == 3
 
 
 def with_locks(at: float, acquisitions: int, timeouts: int) -> list[ServerAnswer]:

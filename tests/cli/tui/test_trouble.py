@@ -19,7 +19,7 @@ from coord.cli.tui.state import UiState
 from coord.cli.tui.widgets.names import shorten_names
 from coord_protocol.extensions import LeaseInfo
 from coord_protocol.locks import Mark
-from tests.cli.tui.rendering import after, render
+from tests.cli.tui.rendering import press_keys, render
 from tests.cli.tui.scene import ADDRESSES, NOON_MS, kazoo, lease_info, status
 
 DAY_MS = 86_400_000
@@ -33,8 +33,8 @@ def seen(*leases: LeaseInfo, age_ms: int = DAY_MS, others: tuple[ServerAnswer, .
     return flag_trouble(Samples().observe(Sample(0.0, [*answers, *others], leases, details)), TroubleRules())
 
 
-def trouble(model: ClusterView) -> list[tuple[str, list[str]]]:
-    rows = sorted(list_rows(model, UiState()), key=lambda row: not row.trouble)
+def trouble(view: ClusterView) -> list[tuple[str, list[str]]]:
+    rows = sorted(list_rows(view, UiState()), key=lambda row: not row.trouble)
     return [(row.path, list(row.trouble.values())) for row in rows]
 
 
@@ -47,24 +47,24 @@ def with_ages(ages: Mapping[str, float], rules: TroubleRules = TroubleRules()) -
 
 
 def test_details_of_a_deadlocked_lock_name_the_other_lock() -> None:
-    model = seen(
+    view = seen(
         lease_info(1, "pay-1", kazoo("/ann", 1), kazoo("/bob", 2)),
         lease_info(2, "pay-2", kazoo("/bob", 1), kazoo("/ann", 2)),
     )
 
-    details_of_ann = render(model, after("enter", seen=model), (80, 24))
+    details_of_ann = render(view, press_keys("enter", seen=view), (80, 24))
 
     assert "it also waits for /bob" in details_of_ann
 
 
 def test_trouble_names_its_holder() -> None:
-    model = seen(
+    view = seen(
         lease_info(1, "quiet", "/a", kazoo("/waited", 1), kazoo("/shared", 1, "__rlock__")),
         lease_info(2, "frozen", kazoo("/shared", 2, "__rlock__"), remaining=3.0),
         lease_info(3, "hung", CLAIM.format(1), kazoo("/waited", 2)),
     )
 
-    assert trouble(model) == [
+    assert trouble(view) == [
         ("/jobs", ["a job has run for 1d"]),
         ("/shared", ["frozen is not renewing, 3.0 s left", "held for ≤1d by quiet"]),
         ("/waited", ["held for ≤1d by quiet, 1 waiting"]),
@@ -76,18 +76,18 @@ def test_trouble_names_its_holder() -> None:
 @pytest.mark.parametrize("marker", ["__lock__", "__rlock__", "-permits=2__lock__"])
 def test_long_hold_is_trouble_at_any_path_even_without_a_waiter(path: str, marker: str) -> None:
     """The waiters of a stuck lock keep timing out. At /jobs, the lock shares its path with a queue."""
-    model = with_ages({kazoo(path, 0, marker): 61, CLAIM.format(1): 1})
+    view = with_ages({kazoo(path, 0, marker): 61, CLAIM.format(1): 1})
 
-    assert trouble(model) == [(path, ["held for 1m by w1"]), ("/jobs", [])]
+    assert trouble(view) == [(path, ["held for 1m by w1"]), ("/jobs", [])]
 
 
 def test_old_lease_is_no_trouble_even_with_a_waiter_and_near_its_end() -> None:
-    model = seen(
+    view = seen(
         lease_info(1, "run-1", kazoo("/staging", 1), remaining=1.0, kind="lease"),
         lease_info(2, "run-2", kazoo("/staging", 2)),
     )
 
-    assert trouble(model) == [("/staging", [])]
+    assert trouble(view) == [("/staging", [])]
 
 
 @pytest.mark.parametrize(("seconds", "expected"), [(59, []), (61, ["1 waiting for 1m"])])
@@ -106,13 +106,13 @@ def test_wait_counts_from_the_end_of_a_lease(seconds: int, expected: list[str]) 
 
 
 def test_long_hold_next_to_a_lease_names_the_session() -> None:
-    model = seen(
+    view = seen(
         lease_info(1, "run-1", kazoo("/shared", 1, "__rlock__"), kind="lease"),
         lease_info(2, "hung", kazoo("/shared", 2, "__rlock__")),
     )
 
-    assert trouble(model) == [("/shared", ["held for ≤1d by hung"])]
-    assert model.rows[0].holders[0].name == "hung"
+    assert trouble(view) == [("/shared", ["held for ≤1d by hung"])]
+    assert view.rows[0].holders[0].name == "hung"
 
 
 def test_contender_that_moves_during_a_sample_is_shown_once() -> None:
@@ -126,16 +126,24 @@ def test_contender_that_moves_during_a_sample_is_shown_once() -> None:
 @pytest.mark.parametrize(("age", "expected"), [(3599, []), (3600, ["held for 1h by w1, 1 waiting"])])
 def test_periodic_job_is_trouble_after_an_hour_but_a_partition_never(age: int, expected: list[str]) -> None:
     workers = [f"/report/lock/{Mark.JOB}__lock__{number:010}" for number in (0, 1)]
-    model = with_ages(dict.fromkeys([*workers, f"/shards/owners/1/{Mark.PARTITION}__lock__{0:010}"], age))
+    view = with_ages(dict.fromkeys([*workers, f"/shards/owners/1/{Mark.PARTITION}__lock__{0:010}"], age))
 
-    assert trouble(model) == [("/report", expected), ("/shards", [])]
+    assert trouble(view) == [("/report", expected), ("/shards", [])]
 
 
 def test_hold_counts_from_the_grant_and_a_long_wait_is_trouble_of_its_own() -> None:
     holder = kazoo("/hot", 5)
-    model = replace(with_ages({holder: 100, kazoo("/hot", 6): 90}), held_since={holder: NOON_MS - 1000})
+    view = replace(with_ages({holder: 100, kazoo("/hot", 6): 90}), held_since={holder: NOON_MS - 1000})
 
-    assert trouble(flag_trouble(model, TroubleRules())) == [("/hot", ["1 waiting for 1m"])]
+    assert trouble(flag_trouble(view, TroubleRules())) == [("/hot", ["1 waiting for 1m"])]
+
+
+def test_long_wait_is_the_wait_of_the_oldest_waiter() -> None:
+    holder = kazoo("/hot", 5)
+    ages = {holder: 400, kazoo("/hot", 6): 300, kazoo("/hot", 7): 90}
+    view = replace(with_ages(ages), held_since={holder: NOON_MS - 1000})
+
+    assert trouble(flag_trouble(view, TroubleRules())) == [("/hot", ["2 waiting for 5m"])]
 
 
 def test_waiter_that_has_just_got_the_lock_is_no_long_hold_before_the_history_is_read() -> None:
@@ -153,15 +161,15 @@ def test_waiter_that_has_just_got_the_lock_is_no_long_hold_before_the_history_is
 def test_operator_can_declare_the_locks_of_a_subtree_to_be_elections() -> None:
     ages = {kazoo("/spark/leader", 1): 999, kazoo("/spark/leader", 2): 999, kazoo("/sparkle", 1): 999}
 
-    model = with_ages(ages, TroubleRules(elections=["/spark"]))
+    view = with_ages(ages, TroubleRules(elections=["/spark"]))
 
-    assert trouble(model) == [("/sparkle", ["held for ≤16m by w3"]), ("/spark/leader", [])]
+    assert trouble(view) == [("/sparkle", ["held for ≤16m by w3"]), ("/spark/leader", [])]
 
 
 def test_short_wait_and_young_job_are_no_trouble() -> None:
-    model = seen(lease_info(1, "a", kazoo("/l", 1), CLAIM.format(1)), lease_info(2, "b", kazoo("/l", 2)), age_ms=59_000)
+    view = seen(lease_info(1, "a", kazoo("/l", 1), CLAIM.format(1)), lease_info(2, "b", kazoo("/l", 2)), age_ms=59_000)
 
-    assert trouble(model) == [("/jobs", []), ("/l", [])]
+    assert trouble(view) == [("/jobs", []), ("/l", [])]
 
 
 def test_rows_keep_their_order_while_times_and_queues_change() -> None:
@@ -197,9 +205,9 @@ def test_event_keeps_the_number_of_its_item() -> None:
 
 def test_names_use_the_free_width() -> None:
     name, path = "webhooks-worker-7d9f8b6c5d-x2k4p-" * 2, "/long" * 6
-    model = replace(seen(lease_info(1, name, path)), events=())
+    view = replace(seen(lease_info(1, name, path)), events=())
 
-    assert {name, path} <= set(render(model, UiState(), (159, 24)).split())
+    assert {name, path} <= set(render(view, UiState(), (159, 24)).split())
 
 
 @given(

@@ -16,7 +16,7 @@ from tests.client.opening import client_of
 PATH = "/locks/files"
 
 
-class Scene:
+class ReadersAndWriters:
     """Readers and writers that arrive one after the other, and each hold the lock for a second."""
 
     def __init__(self, client: Client) -> None:
@@ -55,7 +55,7 @@ def test_lock_is_granted_in_queue_order(come: str, expected: str) -> None:
     async def story() -> None:
         server = InlineServer()
         async with client_of(server) as client:
-            scene = Scene(client)
+            scene = ReadersAndWriters(client)
             await scene.come(*come.split())
         assert phases(scene.log) == phases(expected.split())
 
@@ -95,7 +95,7 @@ async def test_readers_need_no_request_after_the_writer() -> None:
     """Readers wait only for the writer, not for each other."""
     server = InlineServer()
     async with client_of(server) as client, anyio.create_task_group() as tasks:
-        scene = Scene(client)
+        scene = ReadersAndWriters(client)
         async with client.lock(PATH):
             tasks.start_soon(scene.come, "r1", "r2", "r3")
             await anyio.sleep(0.5)
@@ -112,7 +112,7 @@ async def test_contenders_shows_readers_and_waiting_writers() -> None:
     async with client_of(server) as client, anyio.create_task_group() as tasks:
         files = client.lock(PATH)
         assert await files.holders() == []
-        tasks.start_soon(Scene(client).come, "r1", "r2", "w1", "r3")
+        tasks.start_soon(ReadersAndWriters(client).come, "r1", "r2", "w1", "r3")
         await anyio.sleep(0.5)
 
         queue = await files.contenders()

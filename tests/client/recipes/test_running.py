@@ -23,7 +23,7 @@ from coord_protocol.address import Address
 from coord_protocol.records import READ_ACL_UNSAFE
 from tests.client.backends import on_asyncio, on_both_backends
 from tests.client.inline_server import InlineServer
-from tests.client.opening import calm, client_of
+from tests.client.opening import client_of, ordered_hosts
 from tests.waiting import until
 
 PATH = "/leader"
@@ -63,7 +63,9 @@ async def test_application_starts_while_no_server_runs() -> None:
     server.is_reachable = False
     began = anyio.current_time()
     async with (
-        open_client("a:1", name="a", wait=False, dial=server.dial, host_provider=calm(Address("a", 1))) as client,
+        open_client(
+            "a:1", name="a", wait=False, dial=server.dial, host_provider=ordered_hosts(Address("a", 1))
+        ) as client,
         client.election(PATH).running(partial(lead, events)),
     ):
         assert anyio.current_time() == pytest.approx(began)

@@ -32,7 +32,7 @@ from coord_client._connecting import open_client
 from coord_protocol.address import Address
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_asyncio, on_both_backends
-from tests.client.grants import taken_over
+from tests.client.grants.kinds import taken_over
 from tests.client.inline_server import Action, InlineServer, Link, Once
 from tests.client.opening import client_of
 from tests.waiting import until

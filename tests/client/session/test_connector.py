@@ -14,7 +14,7 @@ from coord_client._connecting import open_client
 from coord_client._session.connector import MAX_ATTEMPT
 from coord_protocol.address import Address
 from tests.client.backends import on_asyncio, on_both_backends
-from tests.client.inline_server import InlineServer, Link
+from tests.client.inline_server import DelayedLink, InlineServer
 
 
 class Route(NamedTuple):
@@ -30,17 +30,6 @@ class Route(NamedTuple):
 SILENT, CLOSED = Route(answer=inf), Route(is_closed=True)
 
 
-class SlowLink:
-    def __init__(self, link: Link, delay: float) -> None:
-        self._link, self._delay = link, delay
-        self.send, self.aclose = link.send, link.aclose
-
-    async def receive(self, max_bytes: int = 65536) -> bytes:
-        data = await self._link.receive(max_bytes)
-        await anyio.sleep(self._delay)
-        return data
-
-
 class Balancer:
     """Gives each connection the next of `routes`, and a route without faults after the last one."""
 
@@ -51,13 +40,13 @@ class Balancer:
     def client(self, timeout: float = 30, auth: Sequence[tuple[str, str]] = ()) -> AbstractAsyncContextManager[Client]:
         return open_client("balancer", session_timeout=timeout, auth=auth, dial=self._dial, rng=self.server.rng)
 
-    async def _dial(self, address: Address) -> SlowLink:
+    async def _dial(self, address: Address) -> DelayedLink:
         route = next(self.routes, Route())
         await anyio.sleep(route.setup)
         link = await self.server.dial(address)
         if route.is_closed:
             link.cut()
-        return SlowLink(link, route.answer)
+        return DelayedLink(link, receive_delay=route.answer)
 
 
 @pytest.mark.parametrize(

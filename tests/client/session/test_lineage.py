@@ -19,7 +19,7 @@ from coord_protocol.errors import CoordError
 from coord_protocol.requests import OpCode
 from tests.backup.zookeeper_import.keeper import zookeeper
 from tests.client.inline_server import Action, InlineServer, Link, Once
-from tests.client.opening import calm, client_of
+from tests.client.opening import client_of, ordered_hosts
 from tests.client.records import KEY, Total, add, amount_in
 
 pytestmark = pytest.mark.ci
@@ -224,7 +224,7 @@ async def test_expiry_alone_keeps_the_lineage(change: str, autojump_clock: MockC
 async def test_stray_server_does_not_end_a_session(is_zookeeper: bool, autojump_clock: MockClock) -> None:
     servers = {"a": InlineServer(), "b": InlineServer(extensions=not is_zookeeper)}
     servers["b"].replace_cluster_id()
-    hosts = calm(Address("a", 1), Address("b", 1))
+    hosts = ordered_hosts(Address("a", 1), Address("b", 1))
 
     async with (
         open_client("a:1", host_provider=hosts, dial=lambda at: servers[at.host].dial(at), prefer_near=False) as client,
@@ -243,7 +243,7 @@ async def test_stray_server_does_not_end_a_session(is_zookeeper: bool, autojump_
 async def test_client_with_hosts_of_two_clusters_settles_for_one(autojump_clock: MockClock) -> None:
     servers = {"a": InlineServer(), "b": InlineServer()}
     servers["b"].replace_cluster_id()
-    hosts = calm(Address("a", 1), Address("b", 1))
+    hosts = ordered_hosts(Address("a", 1), Address("b", 1))
 
     async with open_client(
         "a:1", host_provider=hosts, dial=lambda address: servers[address.host].dial(address)

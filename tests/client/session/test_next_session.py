@@ -11,7 +11,7 @@ from coord_client import Client, Create, LockLost, OperationTimeout, SessionExpi
 from coord_protocol.errors import Code
 from coord_protocol.requests import OpCode
 from tests.client.backends import block, on_asyncio, on_both_backends
-from tests.client.grants import taken_over
+from tests.client.grants.kinds import taken_over
 from tests.client.inline_server import Action, InlineServer, Once, Reply
 from tests.client.opening import client_of, cut
 

@@ -14,7 +14,7 @@ from coord_client import Client, SessionState
 from coord_client._connecting import open_client
 from coord_client._session.placement import MAX_PAUSE
 from coord_protocol.address import Address
-from tests.client.inline_server import InlineServer, Link
+from tests.client.inline_server import DelayedLink, InlineServer
 
 pytestmark = pytest.mark.ci
 
@@ -116,21 +116,6 @@ async def test_client_does_not_move_to_a_server_without_a_quorum() -> None:
         assert client.session.transport is transport
 
 
-class FarLink:
-    """A connection to an inline server whose replies take 2 * `FAR` seconds."""
-
-    def __init__(self, link: Link) -> None:
-        self._link = link
-
-    async def receive(self, max_bytes: int = 65536) -> bytes:
-        data = await self._link.receive(max_bytes)
-        await trio.sleep(2 * FAR)
-        return data
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._link, name)
-
-
 @pytest.mark.parametrize("near_server", ["is suitable", "lags", "belongs to another cluster"])
 async def test_client_offers_its_session_only_to_a_suitable_server(near_server: str, autojump_clock: object) -> None:
     far, near = InlineServer(), InlineServer()
@@ -140,7 +125,9 @@ async def test_client_offers_its_session_only_to_a_suitable_server(near_server: 
         near.replace_cluster_id()
 
     async def dial(address: Address) -> Any:
-        return FarLink(await far.dial(address)) if address.host == "far" else await near.dial(address)
+        if address.host == "far":
+            return DelayedLink(await far.dial(address), receive_delay=2 * FAR)
+        return await near.dial(address)
 
     near.is_reachable = False
     async with open_client("far:1,near:1", dial=dial, rng=far.rng) as client:

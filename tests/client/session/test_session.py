@@ -19,7 +19,7 @@ from coord_protocol.errors import (
 from coord_protocol.requests import OpCode, SetWatches2
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import Action, InlineServer, Link, Once
-from tests.client.opening import calm, client_of
+from tests.client.opening import client_of, ordered_hosts
 
 
 @on_both_backends
@@ -31,7 +31,7 @@ async def test_client_uses_first_server_that_accepts_it() -> None:
         server.is_reachable = next(refusals)
         return await server.dial(address)
 
-    async with open_client("a,b", dial=dial, host_provider=calm(Address("a", 1), Address("b", 2))) as client:  # type: ignore[arg-type]
+    async with open_client("a,b", dial=dial, host_provider=ordered_hosts(Address("a", 1), Address("b", 2))) as client:  # type: ignore[arg-type]
         assert client.state is SessionState.CONNECTED
         assert client.session_id in server.sessions
 
@@ -46,7 +46,10 @@ async def test_connect_without_server_fails_and_lists_the_attempts() -> None:
 
     with pytest.raises(OperationTimeout, match="b:2 refuses"):
         async with open_client(
-            "a:1,b:2", connect_timeout=7.0, dial=server.dial, host_provider=calm(Address("a", 1), Address("b", 2))
+            "a:1,b:2",
+            connect_timeout=7.0,
+            dial=server.dial,
+            host_provider=ordered_hosts(Address("a", 1), Address("b", 2)),
         ):
             pass
 
@@ -246,7 +249,7 @@ async def test_credentials_and_name_are_sent_first_on_each_connection() -> None:
         name="worker 7",
         auth=[("digest", "bob:pw")],
         dial=server.dial,
-        host_provider=calm(Address("a", 1)),
+        host_provider=ordered_hosts(Address("a", 1)),
     ) as client:
         await client.add_auth("digest", b"eve:pw")
         _, change = await client.exists_and_watch("/a")
@@ -269,7 +272,9 @@ async def test_refused_credentials_close_the_client() -> None:
     server = InlineServer()
 
     with pytest.raises(AuthFailed, match="nonsense"):
-        async with open_client("a", auth=[("nonsense", "x")], dial=server.dial, host_provider=calm(Address("a", 1))):
+        async with open_client(
+            "a", auth=[("nonsense", "x")], dial=server.dial, host_provider=ordered_hosts(Address("a", 1))
+        ):
             raise AssertionError("connected without its credentials")
 
 

@@ -28,7 +28,7 @@ from coord_protocol.numbering import MAX_PENDING_BYTES, MAX_PENDING_WRITES, NUMB
 from coord_protocol.records import READ_ACL_UNSAFE, EventType
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
-from tests.client.grants import taken_over
+from tests.client.grants.kinds import taken_over
 from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.lost_answers import CUTS
 from tests.client.opening import client_of, cut

@@ -28,13 +28,13 @@ from tests.core.features.toy_backend import ToyBackend
 from tests.core.world import Client, World
 
 
-class Scene(NamedTuple):
+class ToyCluster(NamedTuple):
     world: World
     toy: ToyBackend
     client: Client
 
 
-def start(*, max_watch_bytes: int = 1 << 20) -> Scene:
+def start(*, max_watch_bytes: int = 1 << 20) -> ToyCluster:
     """Return a server with the toy at /toy, in which /toy/a is b"old"."""
     toys: list[ToyBackend] = []
 
@@ -47,10 +47,10 @@ def start(*, max_watch_bytes: int = 1 << 20) -> Scene:
     create(client, "/toy")
     create(client, "/toy/a", b"old")
     world.events.clear()
-    return Scene(world, toys[0], client)
+    return ToyCluster(world, toys[0], client)
 
 
-def answer_postponed(scene: Scene) -> None:
+def answer_postponed(scene: ToyCluster) -> None:
     postponed, scene.toy.postponed = scene.toy.postponed or [], None
     for reply, encode in postponed:
         reply.answer(encode)

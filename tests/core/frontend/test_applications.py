@@ -50,7 +50,7 @@ def subject(name: str, number: int = 1) -> str:
     return f"CN=coord-app:{name}.{number:012x}"
 
 
-def connected(world: World, certificate: str = "", member: int = 1, *, is_operator: bool = False) -> Client:
+def connect_as(world: World, certificate: str = "", member: int = 1, *, is_operator: bool = False) -> Client:
     client = world.client(member, subject=certificate, is_operator=is_operator)
     assert client.connect(version=EXTENSIONS_VERSION).session_id
     return client
@@ -62,7 +62,7 @@ def create(client: Client, path: str, data: bytes = b"", mode: int = CreateMode.
 
 def add_applications(world: World, *names: str) -> Client:
     """Add applications, and return the operator. All ACLs are open, so that only the boundaries protect anything."""
-    operator = connected(world, is_operator=True)
+    operator = connect_as(world, is_operator=True)
     for name in names:
         assert create(operator, f"/{name}") == create(operator, record_of(name), subject(name).encode()) == Code.OK
     return operator
@@ -77,7 +77,7 @@ def rekey(name: str) -> SetDataRequest:
 def test_no_request_reads_or_changes_the_open_znodes_of_an_application(certificate: str, policy: bytes) -> None:
     world = World()
     operator = add_applications(world, "shop", "mail")
-    owner = connected(world, subject("mail"))
+    owner = connect_as(world, subject("mail"))
     owner.ask(OpCode.NAME_SESSION, NameSessionRequest("hidden"))
     assert operator.ask(OpCode.SET_DATA, SetDataRequest("/mail", SECRET, -1))[0] == Code.OK
     assert create(owner, "/mail/open") == create(owner, "/mail/hidden", mode=CreateMode.EPHEMERAL) == Code.OK
@@ -94,7 +94,7 @@ def test_no_request_reads_or_changes_the_open_znodes_of_an_application(certifica
 
     for opcode in OpCode:
         for body in bodies_of(opcode, paths, ids):
-            client = connected(world, certificate)
+            client = connect_as(world, certificate)
             client.request(opcode, body)
             world.settle()
             assert not any(SECRET in each for each in client.frames), (opcode, body)
@@ -106,7 +106,7 @@ def test_no_request_reads_or_changes_the_open_znodes_of_an_application(certifica
 def test_sequence_number_does_not_lead_out_of_the_subtree() -> None:
     world = World()
     add_applications(world, "shop")
-    shop = connected(world, subject("shop"))
+    shop = connect_as(world, subject("shop"))
 
     assert create(shop, "/shop", mode=CreateMode.PERSISTENT_SEQUENTIAL) == Code.NO_AUTH
     assert create(shop, "/shop/", mode=CreateMode.PERSISTENT_SEQUENTIAL) == Code.OK
@@ -124,22 +124,22 @@ def test_application_uses_only_the_leases_that_its_rekey_ends(lock: str, code: C
     """The refusal does not reveal whether another application has the lease."""
     world = World()
     operator = add_applications(world, "shop", "mail")
-    acquire_lease(connected(world, subject("shop")), "/shop/own")
+    acquire_lease(connect_as(world, subject("shop")), "/shop/own")
     acquire_lease(operator, "/shop/operators")
-    acquire_lease(connected(world, subject("mail")), "/mail/lock")
-    acquire_lease(connected(world), "/outside")
+    acquire_lease(connect_as(world, subject("mail")), "/mail/lock")
+    acquire_lease(connect_as(world), "/outside")
 
-    assert connected(world, subject("shop")).ask(*creating_key(lock, path="/shop/key"))[0] == code
+    assert connect_as(world, subject("shop")).ask(*creating_key(lock, path="/shop/key"))[0] == code
 
 
 def test_lease_of_an_application_has_no_key_outside_its_subtree() -> None:
     world = World()
     add_applications(world, "shop", "mail")
-    shop = connected(world, subject("shop"))
+    shop = connect_as(world, subject("shop"))
     acquire_lease(shop, "/shop/lock")
 
     assert shop.ask(*creating_key("/shop/lock", path="/mail/key"))[0] == Code.NO_AUTH
-    assert connected(world).ask(*creating_key("/shop/lock", path="/key"))[0] == Code.NO_AUTH
+    assert connect_as(world).ask(*creating_key("/shop/lock", path="/key"))[0] == Code.NO_AUTH
 
 
 def test_table_of_operations_names_the_path_of_each_request_that_has_one() -> None:
@@ -163,13 +163,13 @@ def test_application_reaches_its_subtree_and_the_znodes_that_all_clients_need(pa
     world = World()
     add_applications(world, "shop", "mail")
 
-    assert connected(world, subject("shop")).ask(OpCode.EXISTS, ExistsRequest(path, False))[0] == code
+    assert connect_as(world, subject("shop")).ask(OpCode.EXISTS, ExistsRequest(path, False))[0] == code
 
 
 def test_bytes_after_a_short_path_do_not_make_it_a_path_of_the_application() -> None:
     world = World()
     add_applications(world, "shop", "sh")
-    shop = connected(world, subject("shop"))
+    shop = connect_as(world, subject("shop"))
 
     assert shop.ask(OpCode.GET_DATA, b"\0\0\0\3/shop/")[0] == Code.NO_AUTH
     assert shop.ask(OpCode.SET_DATA, b"\xff\xff\xff\xff/shop/")[0] == Code.NO_AUTH  # a null path means the root
@@ -179,14 +179,14 @@ def test_certificate_of_no_application_keeps_the_rules_of_zookeeper_outside_the_
     world = World()
     add_applications(world, "shop")
 
-    assert create(connected(world, "CN=legacy"), "/legacy") == Code.OK
-    assert create(connected(world, subject("shop")), "/legacy/child") == Code.NO_AUTH
+    assert create(connect_as(world, "CN=legacy"), "/legacy") == Code.OK
+    assert create(connect_as(world, subject("shop")), "/legacy/child") == Code.NO_AUTH
 
 
 def test_recursive_watch_of_the_root_reports_only_the_own_subtree() -> None:
     world = World()
     operator = add_applications(world, "shop", "mail")
-    shop = connected(world, subject("shop"))
+    shop = connect_as(world, subject("shop"))
     shop.ask(OpCode.ADD_WATCH, AddWatchRequest("/", AddWatchMode.PERSISTENT_RECURSIVE))
 
     assert create(operator, "/mail/new") == create(operator, "/shop/new") == Code.OK
@@ -197,7 +197,7 @@ def test_recursive_watch_of_the_root_reports_only_the_own_subtree() -> None:
 def test_item_cannot_be_moved_to_the_dead_letters_beside_the_subtree() -> None:
     world = World()
     add_applications(world, "shop", "dead")
-    shop, item = connected(world, subject("shop")), "/shop/item-100-0000000000"
+    shop, item = connect_as(world, subject("shop")), "/shop/item-100-0000000000"
     assert create(shop, item) == Code.OK
 
     _, body = shop.ask(
@@ -218,7 +218,7 @@ def test_item_cannot_be_moved_to_the_dead_letters_beside_the_subtree() -> None:
 def test_write_of_the_record_ends_the_sessions_and_leases_of_its_application(opcode: OpCode, write: bytes) -> None:
     world = World(3)
     operator = add_applications(world, "shop", "mail")
-    intruder, neighbour = connected(world, subject("shop"), 2), connected(world, subject("mail"), 3)
+    intruder, neighbour = connect_as(world, subject("shop"), 2), connect_as(world, subject("mail"), 3)
     lease = acquire_lease(neighbour, "/mail/job")
     kept = {operator.connection.caller.session, neighbour.connection.caller.session, lease}
     acquire_lease(intruder, "/shop/job")
@@ -234,7 +234,7 @@ def test_write_of_the_record_ends_the_sessions_and_leases_of_its_application(opc
 
 def test_refused_write_of_the_record_ends_no_session() -> None:
     world = World()
-    operator, shop = add_applications(world, "shop"), connected(world, subject("shop"))
+    operator, shop = add_applications(world, "shop"), connect_as(world, subject("shop"))
     operations = [(OpCode.SET_DATA, rekey("shop")), (OpCode.DELETE, DeleteRequest("/missing", -1))]
 
     operator.ask(OpCode.MULTI, encode_multi_request(operations))
@@ -264,8 +264,8 @@ def prepare_to_acquire(client: Client, opcode: OpCode) -> Record:
 @pytest.mark.parametrize("opcode", ACQUIRING_OPCODES)
 def test_subtree_is_adopted_only_without_holders(opcode: OpCode) -> None:
     world = World()
-    operator = connected(world, is_operator=True)
-    holder = connected(world)
+    operator = connect_as(world, is_operator=True)
+    holder = connect_as(world)
     assert holder.ask(opcode, prepare_to_acquire(holder, opcode))[0] == Code.OK
     znodes = world.leader.machine.znodes
     (held,) = [path for path, znode in znodes.items() if znode.owner and path.startswith("/shop")]
@@ -283,8 +283,8 @@ def test_subtree_is_adopted_only_without_holders(opcode: OpCode) -> None:
 def test_request_behind_the_adoption_in_the_log_acquires_nothing(opcode: OpCode) -> None:
     """The server has not applied the adoption when it accepts the request."""
     world = World()
-    operator = connected(world, is_operator=True)
-    stranger = connected(world)
+    operator = connect_as(world, is_operator=True)
+    stranger = connect_as(world)
     request = prepare_to_acquire(stranger, opcode)
 
     operator.request(OpCode.CREATE, ADOPTION)
@@ -324,22 +324,22 @@ def test_session_of_an_application_moves_to_no_other_certificate(certificate: st
 
 def test_acl_of_the_creator_admits_the_next_certificate() -> None:
     world = World()
-    operator, shop = add_applications(world, "shop"), connected(world, subject("shop"))
+    operator, shop = add_applications(world, "shop"), connect_as(world, subject("shop"))
     shop.ask(OpCode.AUTH, AuthPacket(0, "x509", b""), -4)
     shop.ask(OpCode.CREATE, CreateRequest("/shop/private", b"", (ACL(31, "auth", ""),), 0))
 
     operator.ask(OpCode.SET_DATA, rekey("shop"))
 
     assert world.leader.machine.znodes["/shop/private"].acl == (ACL(31, "app", "shop"),)
-    assert connected(world, subject("shop", 2)).ask(OpCode.GET_DATA, GetDataRequest("/shop/private", False))[0] == 0
+    assert connect_as(world, subject("shop", 2)).ask(OpCode.GET_DATA, GetDataRequest("/shop/private", False))[0] == 0
 
 
 def test_application_and_operator_see_the_lease_with_its_application() -> None:
     world = World()
     operator = add_applications(world, "shop")
-    request = LeaseInfoRequest(acquire_lease(connected(world, subject("shop")), "/shop/lock"), 0, False)
+    request = LeaseInfoRequest(acquire_lease(connect_as(world, subject("shop")), "/shop/lock"), 0, False)
 
-    for viewer in operator, connected(world, subject("shop")):
+    for viewer in operator, connect_as(world, subject("shop")):
         info = viewer.call(OpCode.LEASE_INFO, request, LeaseInfo)
         assert (info.name, info.application, info.address) == ("job", "shop", "")
 
@@ -425,6 +425,6 @@ def test_application_sees_only_its_own_locks_however_many_others_are_overloaded(
 
     operator = overload(world, shop_locks | {"/bank/lock": 2, "/public": 2})
 
-    assert list_overloaded(connected(world, subject("bank"))) == ["/bank/lock"]
-    assert list_overloaded(connected(world)) == ["/public"]
+    assert list_overloaded(connect_as(world, subject("bank"))) == ["/bank/lock"]
+    assert list_overloaded(connect_as(world)) == ["/public"]
     assert len(list_overloaded(operator)) == MAX_OVERLOADED_LOCKS

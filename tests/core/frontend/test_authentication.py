@@ -22,16 +22,11 @@ from coord_protocol.requests import (
     OpCode,
     SetSASLResponse,
 )
+from tests.core.users import connected
 from tests.core.world import Client, World
 from tests.passwords import answer, digest
 
 USERS = {"bob": "secret", "björn": "pässwörd", "日本": "東京", "jörg": "東京"}
-
-
-def connected(world: World, member: int = 1) -> Client:
-    client = world.client(member)
-    assert client.connect().session_id
-    return client
 
 
 def failures(world: World) -> list[LoginFailed]:

@@ -15,8 +15,8 @@ from coord_protocol.queues import MAX_TEXT_LENGTH, ClaimRequest, ClaimResponse, 
 from coord_protocol.records import ACL, EventType, WatcherEvent
 from coord_protocol.requests import DeleteRequest, OpCode, SetACLRequest
 from tests.core.audit_records import take_records
-from tests.core.history.reading import User
 from tests.core.sdk_requests import SdkSession, claiming, ensuring, multi, numbered, putting, settling
+from tests.core.state.history.reading import User
 from tests.core.world import Client, World
 
 ITEMS: Final = "/q/items"

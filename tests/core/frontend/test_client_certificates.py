@@ -21,7 +21,7 @@ HERS = (ACL(31, "x509", ALICE),)
 READ = GetDataRequest("/hers", False)
 
 
-def connected(client: Client) -> ConnectResponse:
+def open_session(client: Client) -> ConnectResponse:
     response = client.connect()
     assert response.session_id
     return response
@@ -30,7 +30,7 @@ def connected(client: Client) -> ConnectResponse:
 def with_a_znode_of_alice(world: World) -> ConnectResponse:
     """Let alice create a znode with an ACL for `auth`, and return her session."""
     alice = world.client(subject=ALICE)
-    session = connected(alice)
+    session = open_session(alice)
     alice.call(OpCode.CREATE, CreateRequest("/hers", b"", (ACL(31, "auth", ""),), 0), CreateResponse)
     assert alice.call(OpCode.GET_ACL, GetACLRequest("/hers"), GetACLResponse).acl == HERS
     alice.leave()
@@ -93,7 +93,7 @@ def test_session_with_a_certificate_takes_one_write() -> None:
 def test_certificate_without_a_subject_gives_no_identity() -> None:
     """Otherwise all clients with such a certificate would have the same identity."""
     client = World().client(subject="")
-    connected(client)
+    open_session(client)
     assert client.ask(OpCode.CREATE, CreateRequest("/a", b"", (ACL(31, "auth", ""),), 0))[0] == Code.INVALID_ACL
 
 
@@ -101,7 +101,7 @@ def test_too_long_subject_closes_the_connection() -> None:
     """The subject is written to the log, where its length is limited."""
     world = World()
     longest, too_long = (world.client(subject="CN=" + "a" * count) for count in (1021, 1022))
-    connected(longest)
+    open_session(longest)
     too_long.greet()
     world.settle()
     assert too_long.is_closed
@@ -112,8 +112,8 @@ def test_auth_with_x509_requires_a_certificate() -> None:
     """As in ZooKeeper, the request changes nothing, because the client already has this identity."""
     world = World()
     alice, stranger = world.client(subject=ALICE), world.client()
-    connected(alice)
-    connected(stranger)
+    open_session(alice)
+    open_session(stranger)
     assert alice.ask(OpCode.AUTH, AuthPacket(0, "x509", b""), -4)[0] == 0
     assert stranger.ask(OpCode.AUTH, AuthPacket(0, "x509", ALICE.encode()), -4)[0] == Code.AUTH_FAILED
     assert stranger.is_closed

@@ -18,7 +18,7 @@ AUTH_XID = -4
 SIZES = pytest.mark.parametrize("size", [1, 3])
 
 
-def connected(world: World, member: int = 1, *, is_operator: bool = False) -> tuple[Client, int]:
+def connect_with_session_id(world: World, member: int = 1, *, is_operator: bool = False) -> tuple[Client, int]:
     """Connect a client, and return it with its session id."""
     client = world.client(member, is_operator=is_operator)
     return client, client.connect().session_id
@@ -27,10 +27,10 @@ def connected(world: World, member: int = 1, *, is_operator: bool = False) -> tu
 @SIZES
 def test_operator_revokes_a_lease(size: int) -> None:
     world = World(size)
-    holder, _ = connected(world, size)
+    holder, _ = connect_with_session_id(world, size)
     lease = acquire_lease(holder)
     holder.call(*creating_key(path="/k"), Create2Response)
-    operator, _ = connected(world, is_operator=True)
+    operator, _ = connect_with_session_id(world, is_operator=True)
 
     assert operator.ask(OpCode.END_LEASE, EndLeaseRequest(lease)) == (0, b"")
 
@@ -46,7 +46,7 @@ def test_operator_ends_a_session(size: int) -> None:
     victim = world.client(size)
     session = victim.connect()
     victim.ask(OpCode.CREATE, CreateRequest("/e", b"", OPEN_ACL_UNSAFE, 1))
-    operator, _ = connected(world, is_operator=True)
+    operator, _ = connect_with_session_id(world, is_operator=True)
     operator.ask(OpCode.EXISTS, ExistsRequest("/e", True))
 
     operator.request(OpCode.END_LEASE, EndLeaseRequest(session.session_id))
@@ -60,7 +60,7 @@ def test_operator_ends_a_session(size: int) -> None:
 
 
 def test_operator_that_ends_its_own_session_gets_the_answer() -> None:
-    operator, session = connected(World(), is_operator=True)
+    operator, session = connect_with_session_id(World(), is_operator=True)
 
     assert operator.ask(OpCode.END_LEASE, EndLeaseRequest(session)) == (0, b"")
     assert operator.is_closed
@@ -69,8 +69,8 @@ def test_operator_that_ends_its_own_session_gets_the_answer() -> None:
 def test_client_with_the_super_password_is_an_operator() -> None:
     """The request may follow directly after the credentials, as after a reconnect."""
     world = World(super_digest=SUPER_DIGEST)
-    _, session = connected(world)
-    operator, _ = connected(world)
+    _, session = connect_with_session_id(world)
+    operator, _ = connect_with_session_id(world)
 
     operator.request(OpCode.AUTH, SUPER, AUTH_XID)
     operator.request(OpCode.END_LEASE, EndLeaseRequest(session), 1)

@@ -26,6 +26,7 @@ from coord_protocol.requests import (
     SetACLRequest,
     SetDataRequest,
 )
+from tests.core.users import connected
 from tests.core.world import TIMEOUT_MS, Client, World
 
 WINDOW: Final = 100
@@ -37,12 +38,6 @@ FIVE_AUTHS: Final = tuple(ACL(perms, "auth", "") for perms in range(27, 32))
 
 def small_world(size: int = 1) -> World:
     return World(size, max_outstanding_bytes=2 * WINDOW * SLOT_BYTES)
-
-
-def connected(world: World, member: int = 1, version: int = 0) -> Client:
-    client = world.client(member)
-    client.connect(version=version)
-    return client
 
 
 def send_logins(client: Client, number: int) -> None:

@@ -42,15 +42,10 @@ from coord_protocol.requests import (
 )
 from tests.core.sdk_requests import acquire_lease, acquiring, releasing
 from tests.core.state import make
+from tests.core.users import connected
 from tests.core.world import Client, World
 
 ACL_OF_256 = tuple(ACL(31, "ip", f"10.0.0.{number}") for number in range(256))
-
-
-def connected(world: World, member: int = 1, version: int = 0) -> Client:
-    client = world.client(member)
-    assert client.connect(version=version).session_id
-    return client
 
 
 def limits_reached(world: World) -> list[str]:

@@ -13,7 +13,7 @@ from coord_protocol.requests import CheckVersionRequest, CreateRequest, GetDataR
 from tests.core.world import Client, World
 
 
-def connected(world: World, member: int = 1) -> Client:
+def connect_operator(world: World, member: int = 1) -> Client:
     client = world.client(member, is_operator=True)
     client.connect()
     return client
@@ -38,7 +38,7 @@ def creates_with_long_acls(number: int) -> list[Operation]:
     ids=["operations", "entries of ACLs"],
 )
 def test_number_of_operations_is_not_limited(opcode: OpCode, operations: list[Operation]) -> None:
-    code, body = connected(World()).ask(opcode, encode_multi_request(operations))
+    code, body = connect_operator(World()).ask(opcode, encode_multi_request(operations))
 
     results = decode_multi_response(body, 0)
     assert (code, len(results), find_failure(results)) == (Code.OK, len(operations), None)
@@ -48,7 +48,7 @@ def test_members_apply_a_forwarded_multi_over_several_turns_and_in_order() -> No
     """The multi has few operations, but their ACLs take long to decode and to check."""
     world = World(2, stopwatch=count().__next__)
     follower = 3 - world.leader.member
-    client, other = connected(world, follower), connected(world, follower)
+    client, other = connect_operator(world, follower), connect_operator(world, follower)
     client.request(OpCode.MULTI, encode_multi_request(creates_with_long_acls(20)))
     sizes: set[int] = set()
 
@@ -65,7 +65,7 @@ def test_members_apply_a_forwarded_multi_over_several_turns_and_in_order() -> No
 def test_long_multi_read_is_routed_once_and_over_several_turns(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its last path is linearizable, so the read is served a second time after a quorum round."""
     world = World(stopwatch=count().__next__)
-    client = connected(world)
+    client = connect_operator(world)
     create(client, "/a", b"data")
     create(client, POLICY_PATH)
     create(client, policy_path("/a"), b"reads=linearizable")

@@ -15,13 +15,8 @@ from coord_protocol.multi import decode_multi_response, encode_multi_request, fi
 from coord_protocol.records import ACL
 from coord_protocol.requests import CreateRequest, GetChildrenRequest, GetChildrenResponse, GetDataRequest, OpCode
 from tests.core.crdt_subtrees import crdt_world, joined
+from tests.core.users import connected
 from tests.core.world import Client, World
-
-
-def connected(world: World) -> Client:
-    client = world.client()
-    client.connect()
-    return client
 
 
 def create(client: Client, path: str, data: bytes = b"", acl: Acl = OPEN) -> None:

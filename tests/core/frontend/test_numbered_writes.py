@@ -25,7 +25,7 @@ from coord_protocol.requests import (
     SetACLRequest,
     SetDataRequest,
 )
-from tests.core.crdt_subtrees import agreed, crdt_world
+from tests.core.crdt_subtrees import crdt_world, read_merged_values
 from tests.core.features.chain import world as chain
 from tests.core.sdk_requests import (
     Request,
@@ -228,7 +228,7 @@ def test_addition_to_a_crdt_counter_counts_once_when_it_is_sent_again(opcode: Op
     assert session.client.ask(*numbered(lost, 2, is_sent_again=True))[0] == Code.OK
     world.unheard.clear()
     world.pass_time(2.0, step=0.05)
-    assert agreed(world, path) == {b"105"}
+    assert read_merged_values(world, path) == {b"105"}
 
 
 def test_write_to_a_crdt_register_is_not_applied_when_it_is_sent_again() -> None:
@@ -241,4 +241,4 @@ def test_write_to_a_crdt_register_is_not_applied_when_it_is_sent_again() -> None
 
     assert session.client.ask(*numbered(write, 1, is_sent_again=True))[0] == Code.REQUEST_TIMEOUT
     world.pass_time(0.5, step=0.05)
-    assert agreed(world) == {b"new"}
+    assert read_merged_values(world) == {b"new"}

@@ -39,6 +39,7 @@ from coord_protocol.requests import (
     SyncResponse,
 )
 from tests.core.sdk_requests import acquire_lease
+from tests.core.users import connected
 from tests.core.world import TIMEOUT_MS, Client, World
 
 SIZES = pytest.mark.parametrize("size", [1, 3])
@@ -46,12 +47,6 @@ SIZES = pytest.mark.parametrize("size", [1, 3])
 
 def create(path: str, data: bytes = b"", flags: int = 0) -> CreateRequest:
     return CreateRequest(path, data, OPEN, flags)
-
-
-def connected(world: World, member: int = 1) -> Client:
-    client = world.client(member)
-    assert client.connect().session_id
-    return client
 
 
 @SIZES

@@ -40,7 +40,7 @@ PATHS: Final = ["/open/a", "/closed/secret", "/closed/secret-open/b"]
 
 def owner_of_paths(world: World) -> Client:
     """Return a client named "payroll" whose session owns `PATHS`. Only /closed has an ACL."""
-    owner = connected(world, b"ann:a")
+    owner = connected(world, password=b"ann:a")
     owner.ask(OpCode.NAME_SESSION, NameSessionRequest("payroll"))
     create(owner, "/open")
     create(owner, "/closed", CLOSED)
@@ -62,7 +62,7 @@ def test_client_sees_a_path_if_it_may_list_all_ancestors() -> None:
     world = World()
     owner = owner_of_paths(world)
 
-    stranger, colleague = info_of(owner, connected(world)), info_of(owner, connected(world, b"ann:a"))
+    stranger, colleague = info_of(owner, connected(world)), info_of(owner, connected(world, password=b"ann:a"))
 
     assert (stranger.name, stranger.znodes, stranger.znode_count, stranger.is_filtered) == (
         "payroll",
@@ -78,7 +78,7 @@ def test_closed_root_hides_a_session_from_all_but_its_client_and_operators() -> 
     owner = owner_of_paths(world)
     owner.ask(OpCode.SET_ACL, SetACLRequest("/", (ACL(31, "digest", "bob:hash"),), -1))
 
-    other = info_of(owner, connected(world, b"ann:a"))
+    other = info_of(owner, connected(world, password=b"ann:a"))
 
     assert (other.name, other.address, other.znodes, other.is_filtered) == ("", "", [], True)
     for viewer in (owner, connected(world, is_operator=True)):
@@ -89,7 +89,7 @@ def test_closed_root_hides_a_session_from_all_but_its_client_and_operators() -> 
 @pytest.mark.parametrize("closed", ["/", "/jobs", "/jobs/lock", "/jobs/lock/x__lock__0000000000"])
 def test_client_sees_the_owner_and_lock_of_a_lease_if_it_may_read_the_contender(closed: str) -> None:
     world = World()
-    ann = connected(world, b"ann:a")
+    ann = connected(world, password=b"ann:a")
     acquire_lease(ann, "/jobs/lock", "payroll")
 
     def list_lease(viewer: Client) -> tuple[str, str]:
@@ -105,7 +105,7 @@ def test_client_sees_the_owner_and_lock_of_a_lease_if_it_may_read_the_contender(
 
 def test_status_omits_a_policy_whose_znode_the_client_may_not_read() -> None:
     world = World()
-    owner = connected(world, b"ann:a")
+    owner = connected(world, password=b"ann:a")
     create(owner, POLICY_PATH)
     for subtree in ("/open", "/closed"):
         owner.ask(OpCode.CREATE, CreateRequest(POLICY_PATH + subtree, b"reads=linearizable", OPEN, 0))

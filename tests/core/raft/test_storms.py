@@ -41,7 +41,7 @@ def test_reads_are_linearizable_with_clocks_of_any_speed(seed: int) -> None:
     assert storm.cluster.answers
 
 
-def calm(seed: int, size: int) -> tuple[Storm, Raft]:
+def start_healthy_cluster(seed: int, size: int) -> tuple[Storm, Raft]:
     """Return a cluster that has worked without faults for a second, and its leader."""
     storm = Storm(seed, size, CLEAR, USUAL)
     storm.run(1.0)
@@ -67,7 +67,7 @@ def test_cluster_replaces_killed_leader_fast(size: int) -> None:
     """Its peers see their connections break: a new leader usually takes less than 100 ms, with a split vote more."""
     gaps = []
     for seed in range(16):
-        storm, leader = calm(seed, size)
+        storm, leader = start_healthy_cluster(seed, size)
         storm.kill(leader.member)
         gaps.append(seconds_until_progress(storm, at_most=0.6))
 
@@ -90,7 +90,7 @@ def test_cluster_replaces_leader_with_one_way_partition(is_deaf: bool) -> None:
     """A leader without answers steps down, although its heartbeats still arrive (check-quorum; Ongaro's thesis, section
     6.2)."""
     for seed in range(5):
-        storm, old = calm(seed, 3)
+        storm, old = start_healthy_cluster(seed, 3)
         others = [member for member in storm.members if member != old.member]
         storm.cuts |= {(other, old.member) if is_deaf else (old.member, other) for other in others}
         term = old.term
@@ -109,7 +109,7 @@ def test_one_way_partitions_do_not_raise_term(size: int) -> None:
     """Pre-votes of a member that does not hear the leader are refused as long as a majority hears it (Ongaro's thesis,
     section 9.6)."""
     for seed in range(3):
-        storm, leader = calm(seed, size)
+        storm, leader = start_healthy_cluster(seed, size)
         lonely = next(member for member in storm.members if member != leader.member)
         storm.cuts |= {(leader.member, lonely)}
         term, before = leader.term, storm.cluster.committed
@@ -124,7 +124,7 @@ def test_one_way_partitions_do_not_raise_term(size: int) -> None:
 def test_returning_member_does_not_disturb_leader() -> None:
     """A member that was isolated for a long time returns in its old term (Ongaro's thesis, section 9.6)."""
     for seed in range(3):
-        storm, leader = calm(seed, 3)
+        storm, leader = start_healthy_cluster(seed, 3)
         lost = next(member for member in storm.members if member != leader.member)
         for _ in range(5):
             storm.cuts |= {link for other in storm.members for link in ((lost, other), (other, lost))}
@@ -139,7 +139,7 @@ def test_returning_member_does_not_disturb_leader() -> None:
 def test_leadership_transfer_is_fast() -> None:
     """Clients do not notice the change (Ongaro's thesis, section 3.10)."""
     for seed in range(20):
-        storm, leader = calm(seed, 3)
+        storm, leader = start_healthy_cluster(seed, 3)
         storm.hand_over(leader.member)
 
         seconds_until_progress(storm, at_most=0.05)

@@ -19,6 +19,7 @@ from coord_protocol.requests import (
     SetDataRequest,
     SyncRequest,
 )
+from tests.core.users import connected
 from tests.core.world import Client, World
 
 
@@ -33,12 +34,6 @@ def grown() -> World:
     world.pass_time(2.0)
     assert world.leader.raft.configuration.learners == (4,)
     return world
-
-
-def connected(world: World, member: int) -> Client:
-    client = world.client(member)
-    client.connect()
-    return client
 
 
 @pytest.mark.ci

@@ -17,16 +17,11 @@ from coord_protocol.requests import (
     GetChildrenRequest,
     OpCode,
 )
-from tests.core.world import Client, World
+from tests.core.users import connected
+from tests.core.world import World
 
 ROUND = 10.5
 """Seconds after which the leader has checked all znodes that may expire."""
-
-
-def connected(world: World, member: int = 1) -> Client:
-    client = world.client(member)
-    client.connect()
-    return client
 
 
 def create(path: str, flags: CreateMode = CreateMode.PERSISTENT) -> CreateRequest:

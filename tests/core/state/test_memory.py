@@ -167,7 +167,7 @@ STORE_NOTHING = {
 @pytest.fixture
 def world() -> MachineWorld:
     world = MachineWorld()
-    world.machine.history.memory_bytes = 0  # limited separately: see `tests/core/history/test_memory.py`
+    world.machine.history.memory_bytes = 0  # limited separately: see `tests/core/state/history/test_memory.py`
     return world
 
 

@@ -1,7 +1,7 @@
 """Find the probes that take longer beside a large state than beside a small state of the same kind.
 
 The measure is CPU time, because a count of Python's calls would miss a scan in C, such as `list(table)`. Other
-processes can only add to that time. So the shortest of several runs counts, and the two scenes take turns. This also
+processes can only add to that time. So the shortest of several runs counts, and the two servers take turns. This also
 leaves out work that is done once for many commands, such as the resizing of a dictionary.
 """
 
@@ -12,21 +12,21 @@ from statistics import median
 from time import thread_time
 from typing import Final, NamedTuple
 
+from tests.fuzz.costs.probed_server import ProbedServer
 from tests.fuzz.costs.probes import PROBES, Probe, random_multi
-from tests.fuzz.costs.scene import Scene
 from tests.fuzz.costs.states import COMBINED, STATES
 
 SMALL: Final = 1
 LARGE: Final = 20_000
-"""Number of items of each kind in the two scenes."""
+"""Number of items of each kind in the two servers."""
 
 MAX_RATIO: Final = 2.0
-"""Factor by which a probe may be slower in the large scene. A scan of 20,000 items in C takes 100 µs, and most
+"""Factor by which a probe may be slower in the large server. A scan of 20,000 items in C takes 100 µs, and most
 requests take 20 µs."""
 
 MIN_RUNS: Final = 2
 MAX_RUNS: Final = 25
-"""Number of runs in each scene. A probe is reported only if it is still too slow after the last run."""
+"""Number of runs in each server. A probe is reported only if it is still too slow after the last run."""
 
 
 class Exemption(NamedTuple):
@@ -58,11 +58,11 @@ Two small costs do grow, and are not measured. A page in the middle of a list of
 """
 
 
-def scene_with(states: Collection[str], size: int) -> Scene:
-    scene = Scene()
+def server_with(states: Collection[str], size: int) -> ProbedServer:
+    server = ProbedServer()
     for name in states:
-        STATES[name](scene, size)
-    return scene
+        STATES[name](server, size)
+    return server
 
 
 def probes_for(states: Collection[str]) -> dict[str, Probe]:
@@ -73,7 +73,7 @@ def probes_for(states: Collection[str]) -> dict[str, Probe]:
 
 def find_growth(states: Collection[str], probes: Mapping[str, Probe], size: int = LARGE) -> dict[str, str]:
     """Return the names of the probes whose time grows with these states, and their times."""
-    return _compare(scene_with(states, SMALL), scene_with(states, size), probes)
+    return _compare(server_with(states, SMALL), server_with(states, size), probes)
 
 
 def check_random_costs(seed: int) -> int:
@@ -82,7 +82,7 @@ def check_random_costs(seed: int) -> int:
     # Only the last state may fill the limits of policies and quotas. Random multis are not exempt from nested quotas.
     states = [*random.sample([name for name in COMBINED if "polic" not in name and "quota" not in name], 2)]
     states.append(random.choice([name for name in STATES if name not in (*states, "nested quotas")]))
-    small, large = scene_with(states, SMALL), scene_with(states, LARGE)
+    small, large = server_with(states, SMALL), server_with(states, LARGE)
     probes = probes_for(states) | {
         f"random multi {number}": random_multi(random, (small, large)) for number in range(3)
     }
@@ -91,7 +91,7 @@ def check_random_costs(seed: int) -> int:
     return len(probes)
 
 
-def _compare(small: Scene, large: Scene, probes: Mapping[str, Probe]) -> dict[str, str]:
+def _compare(small: ProbedServer, large: ProbedServer, probes: Mapping[str, Probe]) -> dict[str, str]:
     growth = {}
     for name, probe in probes.items():
         short = long = float("inf")
@@ -109,11 +109,11 @@ def _compare(small: Scene, large: Scene, probes: Mapping[str, Probe]) -> dict[st
     return growth
 
 
-def _seconds(probe: Probe, scene: Scene) -> float:
-    gc.disable()  # a collection would scan both scenes
+def _seconds(probe: Probe, server: ProbedServer) -> float:
+    gc.disable()  # a collection would scan both servers
     try:
         began = thread_time()
-        probe(scene)
+        probe(server)
         return thread_time() - began
     finally:
         gc.enable()

@@ -1,4 +1,4 @@
-"""The work that is measured. A probe leaves the scene as it found it, so that it can run again.
+"""The work that is measured. A probe leaves the server as it found it, so that it can run again.
 
 `test_costs.py` fails if an opcode or a kind of command occurs in no probe.
 """
@@ -32,7 +32,7 @@ from coord_protocol.requests import CreateMode, CreateRequest, DeleteRequest, Op
 from tests.core.sdk_requests import acquiring, creating_key, releasing, renewing, taking_over
 from tests.core.state import make
 from tests.core.state.world import adding, delaying, ensuring, settling
-from tests.fuzz.costs.scene import (
+from tests.fuzz.costs.probed_server import (
     CHAIN,
     COUNTERS,
     DEEP,
@@ -46,13 +46,13 @@ from tests.fuzz.costs.scene import (
     QUEUE,
     REPEATS,
     SET,
+    ProbedServer,
     Request,
-    Scene,
     Session,
 )
 from tests.protocol.records import ONLY_IN_MULTI
 
-Probe = Callable[[Scene], object]
+Probe = Callable[[ProbedServer], object]
 Operations = Callable[[Session], list[bytes]]
 
 MULTI_REPEATS: Final = 50
@@ -65,96 +65,96 @@ _POLICIES: Final = b"reads=linearizable", b"kind=chain", b"", b"reads=session"
 
 
 def _asks(*asked: Request, code: int = 0) -> Probe:
-    return lambda scene: scene.ask(asked, code=code)
+    return lambda server: server.ask(asked, code=code)
 
 
 def _operator_asks(*asked: Request, code: int = 0) -> Probe:
-    return lambda scene: scene.ask(asked, scene.operator, code=code)
+    return lambda server: server.ask(asked, server.operator, code=code)
 
 
-def _applies(command: Callable[[Scene], bytes]) -> Probe:
-    return lambda scene: scene.apply([command(scene) for _ in range(REPEATS)])
+def _applies(command: Callable[[ProbedServer], bytes]) -> Probe:
+    return lambda server: server.apply([command(server) for _ in range(REPEATS)])
 
 
 # Requests that depend on earlier replies
 
 
-def _take_over_leases(scene: Scene) -> None:
+def _take_over_leases(server: ProbedServer) -> None:
     for _ in range(3):
-        _, reply = scene.ask([acquiring(PARENT), taking_over(PARENT)], times=1)
-        scene.apply([scene.own.delete(f"{PARENT}/{LeaseResponse.decode(reply).contender}")])
+        _, reply = server.ask([acquiring(PARENT), taking_over(PARENT)], times=1)
+        server.apply([server.own.delete(f"{PARENT}/{LeaseResponse.decode(reply).contender}")])
 
 
-def _end_leases(scene: Scene) -> None:
+def _end_leases(server: ProbedServer) -> None:
     """End leases as an operator, and by deleting their contenders."""
-    by_owner = scene.machine.leases.by_owner
+    by_owner = server.machine.leases.by_owner
     for _ in range(3):
-        scene.ask([acquiring(PARENT), acquiring(OWN)], times=1)
-        scene.ask([(OpCode.END_LEASE, extensions.EndLeaseRequest(by_owner[OWN, "job"].id))], scene.operator, times=1)
-        scene.apply([scene.own.delete(by_owner[PARENT, "job"].contender)])
+        server.ask([acquiring(PARENT), acquiring(OWN)], times=1)
+        server.ask([(OpCode.END_LEASE, extensions.EndLeaseRequest(by_owner[OWN, "job"].id))], server.operator, times=1)
+        server.apply([server.own.delete(by_owner[PARENT, "job"].contender)])
 
 
-def _lease_info(scene: Scene, *, omits_znodes: bool) -> None:
-    scene.ask([(OpCode.LEASE_INFO, extensions.LeaseInfoRequest(scene.other.ids[0], 0, omits_znodes))])
+def _lease_info(server: ProbedServer, *, omits_znodes: bool) -> None:
+    server.ask([(OpCode.LEASE_INFO, extensions.LeaseInfoRequest(server.other.ids[0], 0, omits_znodes))])
 
 
-def _life_of_connections(scene: Scene) -> None:
+def _life_of_connections(server: ProbedServer) -> None:
     """Connect, create a watched ephemeral znode, move the session to another connection, and close it."""
     for _ in range(2):
-        first, second = scene.world.client(), scene.world.client()
+        first, second = server.world.client(), server.world.client()
         welcome = first.connect()
         watch = OpCode.EXISTS, requests.ExistsRequest(NEW, True)
-        scene.ask([(OpCode.CREATE, CreateRequest(NEW, b"", OPEN, CreateMode.EPHEMERAL)), watch], first, times=1)
+        server.ask([(OpCode.CREATE, CreateRequest(NEW, b"", OPEN, CreateMode.EPHEMERAL)), watch], first, times=1)
         second.connect(welcome.session_id, welcome.password)
-        scene.ask([(OpCode.PING, b""), (OpCode.CLOSE_SESSION, b"")], second, times=1)
+        server.ask([(OpCode.PING, b""), (OpCode.CLOSE_SESSION, b"")], second, times=1)
 
 
-def _life_of_contenders(scene: Scene) -> None:
+def _life_of_contenders(server: ProbedServer) -> None:
     """Join each queue twice, and leave it in the same order, so that the second contender may get its grant."""
     for lock, marker in {**LOCKS, PARENT: "lock-"}.items():
         prefixes = [f"{lock}/{name}-{marker}" for name in "ab"]
-        replies = scene.ask(
+        replies = server.ask(
             [(OpCode.CONTEND, locks.ContendRequest(each, b"", OPEN, "", gives_up=False)) for each in prefixes], times=1
         )
         paths = [
             locks.LockStatusResponse.decode(reply).path(each) for reply, each in zip(replies, prefixes, strict=True)
         ]
-        scene.ask([(OpCode.LOCK_STATUS, locks.LockStatusRequest(each, True)) for each in prefixes])
-        scene.ask([(OpCode.FIRST_CONTENDER, locks.FirstContenderRequest(lock))])
+        server.ask([(OpCode.LOCK_STATUS, locks.LockStatusRequest(each, True)) for each in prefixes])
+        server.ask([(OpCode.FIRST_CONTENDER, locks.FirstContenderRequest(lock))])
         for path in paths:
-            scene.ask([(OpCode.DELETE, DeleteRequest(path, -1))], times=1)
+            server.ask([(OpCode.DELETE, DeleteRequest(path, -1))], times=1)
 
 
-def _no_requests(scene: Scene) -> None:
+def _no_requests(server: ProbedServer) -> None:
     for opcode in _NO_REQUESTS:
-        client = scene.connect()
+        client = server.connect()
         session = client.connection.caller.session
-        scene.ask([(opcode, b"")], client, times=1, code=Code.UNIMPLEMENTED)
-        scene.apply([make.close_session(session, session)])
+        server.ask([(opcode, b"")], client, times=1, code=Code.UNIMPLEMENTED)
+        server.apply([make.close_session(session, session)])
 
 
-def _read_snapshot(scene: Scene) -> None:
-    zxid = extensions.SnapshotResponse.decode(scene.snapshot).zxid
-    scene.ask([(OpCode.READ_SNAPSHOT, extensions.ReadSnapshotRequest(zxid, 0, 0, 1000))], scene.operator)
+def _read_snapshot(server: ProbedServer) -> None:
+    zxid = extensions.SnapshotResponse.decode(server.snapshot).zxid
+    server.ask([(OpCode.READ_SNAPSHOT, extensions.ReadSnapshotRequest(zxid, 0, 0, 1000))], server.operator)
 
 
-def _add_element(scene: Scene) -> None:
-    paths = [f"{SET}/own-{next(scene.numbers)}" for _ in range(REPEATS)]
-    scene.ask([(OpCode.CREATE, CreateRequest(path, b"", OPEN, 0)) for path in paths], times=1)
+def _add_element(server: ProbedServer) -> None:
+    paths = [f"{SET}/own-{next(server.numbers)}" for _ in range(REPEATS)]
+    server.ask([(OpCode.CREATE, CreateRequest(path, b"", OPEN, 0)) for path in paths], times=1)
 
 
-def _life_of_items(scene: Scene) -> None:
+def _life_of_items(server: ProbedServer) -> None:
     """Take items through all settlements, by requests."""
 
     def claim_and_settle(directory: str, how: Settlement) -> None:
-        replies = scene.ask([(OpCode.CLAIM, queues.ClaimRequest(directory, "holder", 1000, True))])
+        replies = server.ask([(OpCode.CLAIM, queues.ClaimRequest(directory, "holder", 1000, True))])
         settlements = [queues.SettleRequest(queues.ClaimResponse.decode(one).path, how, 0, "error") for one in replies]
-        (reply,) = scene.ask(
+        (reply,) = server.ask(
             [(OpCode.MULTI, encode_multi_request((OpCode.SETTLE, one) for one in settlements))], times=1
         )
         assert find_failure(decode_multi_response(reply, 0)) is None
 
-    scene.ask([(OpCode.CREATE, CreateRequest(_FIRST_ITEM, b"data", OPEN, CreateMode.PERSISTENT_SEQUENTIAL))])
+    server.ask([(OpCode.CREATE, CreateRequest(_FIRST_ITEM, b"data", OPEN, CreateMode.PERSISTENT_SEQUENTIAL))])
     for how in Settlement.UNDO, Settlement.RETRY, Settlement.TO_DEAD:
         claim_and_settle(QUEUE, how)
     claim_and_settle(f"{PARENT}/{queues.DEAD}", Settlement.TO_ITEMS)
@@ -164,71 +164,71 @@ def _life_of_items(scene: Scene) -> None:
 # Commands that are not requests, and the leader's periodic tasks
 
 
-def _merge(scene: Scene) -> bytes:
-    delta = Delta(DeltaId(3, 1, next(scene.numbers)), {f"{COUNTERS}/own": Sum(1, 1, 0)})
+def _merge(server: ProbedServer) -> bytes:
+    delta = Delta(DeltaId(3, 1, next(server.numbers)), {f"{COUNTERS}/own": Sum(1, 1, 0)})
     return make.merge(delta)
 
 
-def _life_of_crdt_policy(scene: Scene) -> None:
-    scene.apply([scene.own.set_data(POLICY_PATH + EMPTY, b"kind=crdt type=set writes=off")])
-    scene.world.pass_time(0.15, step=0.05)  # the hand-over
-    scene.apply([scene.own.set_data(POLICY_PATH + EMPTY, b"")])
+def _life_of_crdt_policy(server: ProbedServer) -> None:
+    server.apply([server.own.set_data(POLICY_PATH + EMPTY, b"kind=crdt type=set writes=off")])
+    server.world.pass_time(0.15, step=0.05)  # the hand-over
+    server.apply([server.own.set_data(POLICY_PATH + EMPTY, b"")])
 
 
-def _life_of_sessions(scene: Scene) -> None:
+def _life_of_sessions(server: ProbedServer) -> None:
     later = []
-    for session in scene.apply([make.create_session(10_000, "10.1.2.3")] * REPEATS):
+    for session in server.apply([make.create_session(10_000, "10.1.2.3")] * REPEATS):
         assert isinstance(session, Lease)
         later += [Session(session.id).create(NEW, mode=commands.EPHEMERAL), make.close_session(*[session.id] * 2)]
-    scene.apply(later)
+    server.apply(later)
 
 
-def _prune(scene: Scene) -> None:
-    own = scene.own
+def _prune(server: ProbedServer) -> None:
+    own = server.own
     container = [own.create(NEW, mode=commands.CONTAINER), own.create(f"{NEW}/a"), own.delete(f"{NEW}/a")]
-    scene.apply([*container, make.prune([NEW])] * REPEATS)
+    server.apply([*container, make.prune([NEW])] * REPEATS)
 
 
-def _no_space(scene: Scene) -> None:
-    outcomes = scene.attempt([make.command(bodies.NoSpace(), *scene.own.ids)] * REPEATS)
+def _no_space(server: ProbedServer) -> None:
+    outcomes = server.attempt([make.command(bodies.NoSpace(), *server.own.ids)] * REPEATS)
     assert outcomes == [Code.QUOTA_EXCEEDED] * REPEATS
 
 
-def _search_expired_znodes(scene: Scene) -> None:
+def _search_expired_znodes(server: ProbedServer) -> None:
     """Do the first step of a search. A whole search looks at all containers and TTL znodes, in steps like this."""
-    expirable = scene.machine.indexes.expirable
+    expirable = server.machine.indexes.expirable
     for _ in range(REPEATS):
-        ZnodeExpiry(scene.machine, 0.0, 1.0).tick(1.0, scene.machine.clock_ms)
-        # The next step looks at the same znodes. Otherwise only the small scene would fit in the processor's cache.
+        ZnodeExpiry(server.machine, 0.0, 1.0).tick(1.0, server.machine.clock_ms)
+        # The next step looks at the same znodes. Otherwise only the small server would fit in the processor's cache.
         for path in list(islice(reversed(expirable), MAX_CHECKED_ZNODES)):
             expirable.move_to_end(path, last=False)
 
 
-def _expire_leases(scene: Scene) -> None:
+def _expire_leases(server: ProbedServer) -> None:
     for _ in range(3):
-        ids = scene.own.ids
-        scene.apply([make.acquire_lease(*ids, PARENT, "job", 1), make.create_key(*ids, NEW, PARENT, "job")])
-        scene.world.pass_time(0.003)
-        assert NEW not in scene.machine.znodes
+        ids = server.own.ids
+        server.apply([make.acquire_lease(*ids, PARENT, "job", 1), make.create_key(*ids, NEW, PARENT, "job")])
+        server.world.pass_time(0.003)
+        assert NEW not in server.machine.znodes
 
 
-def _end_delays(scene: Scene) -> None:
-    own = scene.own
-    scene.apply([own.multi(*[delaying(_FIRST_ITEM, 1)] * REPEATS)])
-    scene.world.pass_time(0.003)
-    claims = [one.path for one in scene.apply([own.claim(QUEUE)] * REPEATS) if isinstance(one, Claimed)]
+def _end_delays(server: ProbedServer) -> None:
+    own = server.own
+    server.apply([own.multi(*[delaying(_FIRST_ITEM, 1)] * REPEATS)])
+    server.world.pass_time(0.003)
+    claims = [one.path for one in server.apply([own.claim(QUEUE)] * REPEATS) if isinstance(one, Claimed)]
     assert [path.startswith(_FIRST_ITEM) for path in claims] == [True] * REPEATS
-    scene.apply([own.multi(*map(settling, claims))])
+    server.apply([own.multi(*map(settling, claims))])
 
 
-def _numbered_write(scene: Scene) -> bytes:
-    number = next(scene.numbers)
-    return make.numbered(scene.own.set_data(OWN, b""), number, number)
+def _numbered_write(server: ProbedServer) -> bytes:
+    number = next(server.numbers)
+    return make.numbered(server.own.set_data(OWN, b""), number, number)
 
 
-def _idle_turns(scene: Scene) -> None:
+def _idle_turns(server: ProbedServer) -> None:
     for _ in range(REPEATS):
-        scene.world.settle()
+        server.world.settle()
 
 
 # Operations that are measured as single commands, in a long multi, and in a long multi that is undone
@@ -256,31 +256,31 @@ _OPERATIONS: Final[dict[str, Operations]] = {
 }
 
 
-def _singly(operations: Operations, scene: Scene) -> None:
-    scene.apply(operations(scene.own) * REPEATS)
+def _singly(operations: Operations, server: ProbedServer) -> None:
+    server.apply(operations(server.own) * REPEATS)
 
 
-def _in_multi(operations: Operations, scene: Scene) -> None:
-    scene.apply([_multi(scene, operations(scene.own) * MULTI_REPEATS)])
+def _in_multi(operations: Operations, server: ProbedServer) -> None:
+    server.apply([_multi(server, operations(server.own) * MULTI_REPEATS)])
 
 
-def _undone(operations: Operations, scene: Scene) -> None:
-    assert _is_accepted(scene, operations(scene.own) * MULTI_REPEATS)
+def _undone(operations: Operations, server: ProbedServer) -> None:
+    assert _is_accepted(server, operations(server.own) * MULTI_REPEATS)
 
 
-def _multi(scene: Scene, operations: Sequence[bytes]) -> bytes:
-    return scene.own.multi(*operations)
+def _multi(server: ProbedServer, operations: Sequence[bytes]) -> bytes:
+    return server.own.multi(*operations)
 
 
-def _is_accepted(scene: Scene, operations: Sequence[bytes]) -> bool:
+def _is_accepted(server: ProbedServer, operations: Sequence[bytes]) -> bool:
     """Apply the operations in a multi that is undone at its end. Return whether all of them were accepted."""
-    (outcome,) = scene.attempt([_multi(scene, [*operations, scene.own.delete("/missing")])])
+    (outcome,) = server.attempt([_multi(server, [*operations, server.own.delete("/missing")])])
     assert isinstance(outcome, MultiFailed)
     return outcome.position == len(operations)
 
 
-def random_multi(random: Random, scenes: Sequence[Scene]) -> Probe:
-    """Return a probe with random operations on znodes, policies and quotas, all of which each scene accepts."""
+def random_multi(random: Random, servers: Sequence[ProbedServer]) -> Probe:
+    """Return a probe with random operations on znodes, policies and quotas, all of which each server accepts."""
     subtrees = [PARENT, OWN, f"{OWN}/child", NEW, f"{NEW}/a", EMPTY, f"{EMPTY}/a", NESTED, f"{DEEP}/a"]
     forms = ["{}", "{}", POLICY_PATH + "{}", QUOTA_PATH + "{}", QUOTA_PATH + "{}" + LIMITS, QUOTA_PATH + "{}" + STATS]
     own = Session(0)  # the operations of a multi have its session
@@ -290,9 +290,9 @@ def random_multi(random: Random, scenes: Sequence[Scene]) -> Probe:
         data = random.choice([b"", b"", HARD_LIMITS, *_POLICIES])
         create = own.create(path, data, random.choice([0, 0, commands.EPHEMERAL, commands.CONTAINER]))
         operation = random.choice([create, create, own.set_data(path, data), own.delete(path)])
-        if all(_is_accepted(scene, [*operations, operation]) for scene in scenes):
+        if all(_is_accepted(server, [*operations, operation]) for server in servers):
             operations.append(operation)
-    return lambda scene: scene.attempt([_multi(scene, [*operations, own.delete("/missing")])] * 5)
+    return lambda server: server.attempt([_multi(server, [*operations, own.delete("/missing")])] * 5)
 
 
 _MULTI: Final = encode_multi_request(
@@ -322,8 +322,8 @@ PROBES: Final[dict[str, Probe]] = {
     "setACL": _asks((OpCode.SET_ACL, requests.SetACLRequest(f"{OWN}/child", OPEN, -1))),
     "multi": _asks((OpCode.MULTI, _MULTI)),
     "ensurePath and add": _applies(
-        lambda scene: scene.own.multi(
-            ensuring(f"{NEW}/a"), adding(f"{NEW}/a"), scene.own.delete(f"{NEW}/a"), scene.own.delete(NEW)
+        lambda server: server.own.multi(
+            ensuring(f"{NEW}/a"), adding(f"{NEW}/a"), server.own.delete(f"{NEW}/a"), server.own.delete(NEW)
         )
     ),
     "items": _life_of_items,
@@ -393,10 +393,10 @@ PROBES: Final[dict[str, Probe]] = {
     "leaseInfo with znodes": partial(_lease_info, omits_znodes=False),
     "leaseList": _asks((OpCode.LEASE_LIST, extensions.LeaseListRequest("lease", 0, False))),
     "last page of leaseList": _asks((OpCode.LEASE_LIST, extensions.LeaseListRequest("", 1 << 62, False))),
-    "status": lambda scene: scene.ask([(OpCode.STATUS, b"")], times=3),
+    "status": lambda server: server.ask([(OpCode.STATUS, b"")], times=3),
     "prove": _asks((OpCode.PROVE, extensions.ProveRequest(0, 0)), code=Code.PROOF_UNAVAILABLE),
     "readSnapshot": _read_snapshot,
-    "snapshot": lambda scene: scene.ask([(OpCode.SNAPSHOT, b"")], scene.operator, times=1),
+    "snapshot": lambda server: server.ask([(OpCode.SNAPSHOT, b"")], server.operator, times=1),
     # An accepted reconfig refuses the next ones until it is done, so this probe has an old version.
     "reconfig": _operator_asks((OpCode.RECONFIG, requests.ReconfigRequest("", "9", "", 0)), code=Code.BAD_VERSION),
     "changeMembers": _operator_asks(
@@ -410,18 +410,18 @@ PROBES: Final[dict[str, Probe]] = {
     "chain write": _asks((OpCode.SET_DATA, SetDataRequest(CHAIN, b"", -1))),
     "chain read": _asks((OpCode.GET_DATA, requests.GetDataRequest(CHAIN, False))),
     "sessions": _life_of_sessions,
-    "keepAlive": _applies(lambda scene: make.keep_alive([scene.own.ids])),
-    "initCluster": _applies(lambda scene: make.init_cluster(1, b"secret")),
+    "keepAlive": _applies(lambda server: make.keep_alive([server.own.ids])),
+    "initCluster": _applies(lambda server: make.init_cluster(1, b"secret")),
     "announce": _applies(
-        lambda scene: make.announce(1, f"host:{next(scene.numbers)}", "host1:2281", 1, LATEST_FEATURE_LEVEL)
+        lambda server: make.announce(1, f"host:{next(server.numbers)}", "host1:2281", 1, LATEST_FEATURE_LEVEL)
     ),
-    "giveUpChange": _applies(lambda scene: make.command(bodies.GiveUpChange(1, "reason"))),
-    "raiseLevel": _applies(lambda scene: make.raise_feature_level(LATEST_FEATURE_LEVEL, [1])),
-    "limitState": _applies(lambda scene: make.command(bodies.LimitState(scene.machine.tree.max_bytes))),
+    "giveUpChange": _applies(lambda server: make.command(bodies.GiveUpChange(1, "reason"))),
+    "raiseLevel": _applies(lambda server: make.raise_feature_level(LATEST_FEATURE_LEVEL, [1])),
+    "limitState": _applies(lambda server: make.command(bodies.LimitState(server.machine.tree.max_bytes))),
     "noSpace": _no_space,
     "merge": _applies(_merge),
     "life of a CRDT policy": _life_of_crdt_policy,
-    "renewReadLease": _applies(lambda scene: make.command(LeaseRequest(1, 0, scene.machine.clock_ms, 1))),
+    "renewReadLease": _applies(lambda server: make.command(LeaseRequest(1, 0, server.machine.clock_ms, 1))),
     "prune": _prune,
     "search for expired znodes": _search_expired_znodes,
     "end of delays": _end_delays,

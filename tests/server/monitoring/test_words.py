@@ -408,14 +408,14 @@ def test_slow_answers_are_cached() -> None:
     cache = AnswerCache()
     made = []
 
-    def make() -> int:
+    def count_slowly() -> int:
         made.append(1)
         sleep(0.02)
         return len(made)
 
-    assert [cache.get("slow", make) for _ in range(10)] == [1] * 10
+    assert [cache.get("slow", count_slowly) for _ in range(10)] == [1] * 10
     cache.clear()
-    assert cache.get("slow", make) == 2
+    assert cache.get("slow", count_slowly) == 2
 
 
 def test_list_of_long_paths_is_truncated() -> None:

@@ -19,7 +19,7 @@ from coord.core.replica.messages import Forward
 from coord.server.network import hub
 from coord.server.network.hub import InputQueue
 from coord.server.peers.codec import encode_frame
-from tests.server.stage import FIRST_REQUEST, LONG_ANSWER, Stage, is_closed, stage
+from tests.server.listening_hub import FIRST_REQUEST, LONG_ANSWER, ListeningHub, is_closed, listening_hub
 from tests.waiting import WAIT_TIMEOUT
 
 ME = MemberId(1)
@@ -27,7 +27,7 @@ OTHER = MemberId(2)
 
 
 async def test_hub_receives_and_sends_bytes() -> None:
-    async with stage() as one:
+    async with listening_hub() as one:
         with one.client() as sock:
             sock.sendall(FIRST_REQUEST + b"hello")
             opened, received = await one.gather()
@@ -41,7 +41,7 @@ async def test_hub_receives_and_sends_bytes() -> None:
 
 
 async def test_disconnected_client_is_reported_once() -> None:
-    async with stage() as one:
+    async with listening_hub() as one:
         with one.client() as sock:
             sock.sendall(FIRST_REQUEST)
             await one.gather()
@@ -59,7 +59,7 @@ def read_all(sock: socket.socket, size: int) -> None:
 
 
 async def test_four_letter_word_is_answered_without_the_replica() -> None:
-    async with stage() as one:
+    async with listening_hub() as one:
         with one.client() as sock:
             sock.sendall(b"ruok")
             assert await one.gather() == []
@@ -69,7 +69,7 @@ async def test_four_letter_word_is_answered_without_the_replica() -> None:
 
 async def test_client_that_closes_its_side_gets_the_whole_answer() -> None:
     """As `echo cons | nc` does: it closes its side of the connection first."""
-    async with stage() as one:
+    async with listening_hub() as one:
         with one.client() as sock:
             sock.sendall(b"dump\n")
             sock.shutdown(socket.SHUT_WR)
@@ -82,7 +82,7 @@ async def test_client_that_closes_its_side_gets_the_whole_answer() -> None:
 
 
 async def test_connections_above_the_limit_are_refused(caplog: pytest.LogCaptureFixture) -> None:
-    async with stage(max_connections=2) as one:
+    async with listening_hub(max_connections=2) as one:
         with one.client() as first, one.client() as second:
             for sock in (first, second):
                 sock.sendall(FIRST_REQUEST)
@@ -99,7 +99,7 @@ async def test_connections_above_the_limit_are_refused(caplog: pytest.LogCapture
 
 
 async def test_one_address_cannot_take_all_connections() -> None:
-    async with stage(max_connections=10, max_connections_per_address=1) as one:
+    async with listening_hub(max_connections=10, max_connections_per_address=1) as one:
         with one.client() as first:
             first.sendall(FIRST_REQUEST)
             await one.gather()
@@ -109,7 +109,7 @@ async def test_one_address_cannot_take_all_connections() -> None:
 
 
 async def test_client_that_does_not_read_is_disconnected(caplog: pytest.LogCaptureFixture) -> None:
-    async with stage(max_output_bytes=100_000) as one:
+    async with listening_hub(max_output_bytes=100_000) as one:
         with one.client() as slow, one.client() as quick:
             slow.sendall(FIRST_REQUEST)
             await one.gather()
@@ -126,7 +126,7 @@ async def test_client_that_does_not_read_is_disconnected(caplog: pytest.LogCaptu
 
 async def test_hub_stops_reading_from_a_client_that_does_not_read() -> None:
     """Its requests wait in its socket. Nothing is lost, and the client stays connected."""
-    async with stage() as one:
+    async with listening_hub() as one:
         with one.client() as eager:
             eager.sendall(FIRST_REQUEST)
             await one.gather()
@@ -146,7 +146,7 @@ async def test_hub_stops_reading_from_a_client_that_does_not_read() -> None:
 
 async def test_single_answer_may_exceed_the_output_limit() -> None:
     """A listing may have any length. Only output after it counts."""
-    async with stage(max_output_bytes=100_000) as one:
+    async with listening_hub(max_output_bytes=100_000) as one:
         with one.client() as reader:
             reader.sendall(FIRST_REQUEST)
             await one.gather()
@@ -159,7 +159,7 @@ async def test_single_answer_may_exceed_the_output_limit() -> None:
 
 async def test_replica_is_notified_when_a_full_client_has_read() -> None:
     """The client's next requests wait in the replica."""
-    async with stage() as one:
+    async with listening_hub() as one:
         with one.client() as reader:
             reader.sendall(FIRST_REQUEST)
             await one.gather()
@@ -168,7 +168,7 @@ async def test_replica_is_notified_when_a_full_client_has_read() -> None:
 
 
 async def test_pings_are_read_from_a_slow_reader() -> None:
-    async with stage() as one:
+    async with listening_hub() as one:
         with one.client() as sock:
             sock.sendall(FIRST_REQUEST)
             await one.gather()
@@ -180,7 +180,7 @@ async def test_pings_are_read_from_a_slow_reader() -> None:
 
 @pytest.mark.ci
 async def test_slow_reader_within_the_limit_gets_everything() -> None:
-    async with stage(max_output_bytes=64 << 20) as one:
+    async with listening_hub(max_output_bytes=64 << 20) as one:
         with one.client() as slow:
             slow.sendall(FIRST_REQUEST)
             await one.gather()
@@ -200,7 +200,7 @@ async def test_slow_reader_within_the_limit_gets_everything() -> None:
 async def test_silent_connection_is_closed_after_the_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise a few thousand of them would lock out other clients. Closing needs no other input."""
     monkeypatch.setattr("coord.server.network.clients.IDLE_TIMEOUT", 0.2)
-    async with stage() as one:
+    async with listening_hub() as one:
         with one.client() as silent, one.client() as talker:
             talker.sendall(FIRST_REQUEST)  # before the hub accepts it, so that a slow test cannot miss the deadline
             await one.gather()
@@ -212,7 +212,7 @@ async def test_silent_connection_is_closed_after_the_deadline(monkeypatch: pytes
 
 async def test_closing_connection_that_does_not_read_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("coord.server.network.clients.IDLE_TIMEOUT", 0.2)
-    async with stage(max_output_bytes=64 << 20) as one:
+    async with listening_hub(max_output_bytes=64 << 20) as one:
         with one.client() as slow:
             slow.sendall(FIRST_REQUEST)
             await one.gather()
@@ -223,7 +223,7 @@ async def test_closing_connection_that_does_not_read_is_closed(monkeypatch: pyte
 
 
 async def test_hub_does_not_spin_without_descriptors(caplog: pytest.LogCaptureFixture) -> None:
-    async with stage() as one:
+    async with listening_hub() as one:
         soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
         used = max(int(name) for name in os.listdir("/dev/fd"))
         with socket.socket() as sock:
@@ -250,7 +250,7 @@ def fill_descriptors() -> Iterator[int]:
             yield os.open(os.devnull, os.O_RDONLY)
 
 
-async def count_turns(one: Stage, seconds: float) -> int:
+async def count_turns(one: ListeningHub, seconds: float) -> int:
     turns = 0
     end = monotonic() + seconds
     while monotonic() < end:
@@ -260,7 +260,7 @@ async def count_turns(one: Stage, seconds: float) -> int:
 
 
 async def test_back_pressure_stops_reading_only_from_clients() -> None:
-    async with stage() as one:
+    async with listening_hub() as one:
         with one.client() as sock:
             sock.sendall(FIRST_REQUEST)
             one.inputs.post(Persisted(7))
@@ -269,7 +269,7 @@ async def test_back_pressure_stops_reading_only_from_clients() -> None:
 
 
 async def test_back_pressure_does_not_stop_the_output_of_a_client_that_reads() -> None:
-    async with stage(max_output_bytes=1 << 20) as one:
+    async with listening_hub(max_output_bytes=1 << 20) as one:
         with one.client() as sock:
             sock.sendall(FIRST_REQUEST)
             await one.gather()
@@ -284,7 +284,7 @@ async def test_back_pressure_does_not_stop_the_output_of_a_client_that_reads() -
 
 
 async def test_input_from_another_thread_wakes_the_hub() -> None:
-    async with stage() as one:
+    async with listening_hub() as one:
         async with trio.open_nursery() as nursery:
 
             async def later() -> None:
@@ -308,7 +308,7 @@ def post_later(to: InputQueue, item: Input) -> None:
 async def test_input_from_another_thread_wakes_a_busy_hub(monkeypatch: pytest.MonkeyPatch) -> None:
     """A busy hub waits outside trio. A disk that answers from its thread must not be delayed until that wait ends."""
     monkeypatch.setattr(hub, "LINGER", WAIT_TIMEOUT)
-    async with stage() as one:
+    async with listening_hub() as one:
         deadline = monotonic() + WAIT_TIMEOUT
         one.inputs.post(Persisted(1))
         assert await one.hub.gather(deadline, True) == [Persisted(1)]
@@ -319,7 +319,7 @@ async def test_input_from_another_thread_wakes_a_busy_hub(monkeypatch: pytest.Mo
 
 
 async def test_link_transfers_frames_and_reports_its_loss() -> None:
-    async with stage() as one:
+    async with listening_hub() as one:
         ours, theirs = socket.socketpair()
         ours.setblocking(False)
         gone = one.hub.peers.adopt_peer(OTHER, ours)
@@ -336,7 +336,7 @@ async def test_link_transfers_frames_and_reports_its_loss() -> None:
 
 
 async def test_long_frame_is_reported_while_it_arrives() -> None:
-    async with stage() as one:
+    async with listening_hub() as one:
         ours, theirs = socket.socketpair()
         ours.setblocking(False)
         one.hub.peers.adopt_peer(OTHER, ours)
@@ -359,7 +359,7 @@ async def test_long_frame_is_reported_while_it_arrives() -> None:
 
 
 async def test_new_link_replaces_the_old_one() -> None:
-    async with stage() as one:
+    async with listening_hub() as one:
         first, _theirs = socket.socketpair()
         second, theirs = socket.socketpair()
         first.setblocking(False)
@@ -376,7 +376,7 @@ async def test_new_link_replaces_the_old_one() -> None:
 
 async def test_dropped_link_delivers_what_was_sent() -> None:
     """This happens with a member that was removed: the last message tells it so."""
-    async with stage() as one:
+    async with listening_hub() as one:
         ours, theirs = socket.socketpair()
         ours.setblocking(False)
         with theirs:
@@ -394,7 +394,7 @@ async def test_dropped_link_delivers_what_was_sent() -> None:
 
 @pytest.mark.parametrize("garbage", [b"\0\0\0\5hello", b"\xff\xff\xff\xff", b"GET / HTTP/1.1\r\n\r\n"])
 async def test_invalid_data_closes_a_link(garbage: bytes) -> None:
-    async with stage() as one:
+    async with listening_hub() as one:
         ours, theirs = socket.socketpair()
         ours.setblocking(False)
         one.hub.peers.adopt_peer(OTHER, ours)
@@ -405,7 +405,7 @@ async def test_invalid_data_closes_a_link(garbage: bytes) -> None:
 
 
 async def test_hub_does_not_read_from_a_stopped_client() -> None:
-    async with stage() as one:
+    async with listening_hub() as one:
         with one.client() as sock:
             sock.sendall(FIRST_REQUEST)
             await one.gather()

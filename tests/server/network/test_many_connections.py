@@ -13,16 +13,16 @@ import pytest
 from coord.core.frontend.inputs import Closed, ConnectionId, Opened, Received, Replies
 from coord.server.network import unread
 from coord.server.network.sockets import SendBuffer
-from tests.server.stage import FIRST_REQUEST, Stage, is_closed, stage
+from tests.server.listening_hub import FIRST_REQUEST, ListeningHub, is_closed, listening_hub
 
 
-def connect(one: Stage, host: str) -> socket.socket:
+def connect(one: ListeningHub, host: str) -> socket.socket:
     """Connect a client with the address `host`."""
     return socket.create_connection(one.address, timeout=2.0, source_address=(host, 0))
 
 
 @contextmanager
-def crowd(one: Stage, size: int, host: str = "127.0.0.1") -> Iterator[list[socket.socket]]:
+def crowd(one: ListeningHub, size: int, host: str = "127.0.0.1") -> Iterator[list[socket.socket]]:
     """Connect clients that send nothing."""
     with ExitStack() as resources:
         yield [resources.enter_context(connect(one, host)) for _ in range(size)]
@@ -32,7 +32,7 @@ def crowd(one: Stage, size: int, host: str = "127.0.0.1") -> Iterator[list[socke
 async def test_silent_connections_are_closed_for_new_clients() -> None:
     """The address with the most silent connections loses its oldest one, so a client with a slow network is not
     affected."""
-    async with stage(max_connections=20) as one:
+    async with listening_hub(max_connections=20) as one:
         with connect(one, "127.0.0.2") as slow:
             await one.gather()
             with crowd(one, 50) as silent:
@@ -48,7 +48,7 @@ async def test_silent_connections_are_closed_for_new_clients() -> None:
 
 
 async def test_silent_connections_do_not_lock_out_clients_of_their_own_address() -> None:
-    async with stage(max_connections=100, max_connections_per_address=10) as one:
+    async with listening_hub(max_connections=100, max_connections_per_address=10) as one:
         with crowd(one, 30), one.client() as new:
             new.sendall(FIRST_REQUEST)
             assert [type(item) for item in await one.gather()] == [Opened, Received]
@@ -57,7 +57,7 @@ async def test_silent_connections_do_not_lock_out_clients_of_their_own_address()
 async def test_first_request_may_arrive_byte_by_byte() -> None:
     """The replica is notified when the first request is complete. Four-letter words are also recognized."""
     request = b"\0\0\0\x05hello"
-    async with stage() as one:
+    async with listening_hub() as one:
         with one.client() as client, one.client() as word:
             for byte in request[:-1]:
                 client.send(bytes([byte]))
@@ -72,7 +72,7 @@ async def test_first_request_may_arrive_byte_by_byte() -> None:
 
 async def test_connection_with_an_invalid_first_request_is_closed(caplog: pytest.LogCaptureFixture) -> None:
     """The announced megabyte is neither awaited nor stored."""
-    async with stage() as one:
+    async with listening_hub() as one:
         for noise in (b"GET / HTTP/1.1\r\n\r\n", b"\0\x0f\0\0" + bytes(1000), b"\xff\xff\xff\xff"):
             with one.client() as client:
                 client.sendall(noise)
@@ -84,7 +84,7 @@ async def test_connection_with_an_invalid_first_request_is_closed(caplog: pytest
 async def test_clients_are_refused_before_the_last_descriptors_are_used(caplog: pytest.LogCaptureFixture) -> None:
     """The server reserves them for its own files, whatever else the process has open."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    async with stage() as one:
+    async with listening_hub() as one:
         with open(os.devnull) as lowest:
             limit = lowest.fileno() + 60
         resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
@@ -106,7 +106,7 @@ async def test_clients_that_do_not_read_are_disconnected_before_slow_ones(
     """All clients have the same amount of unread output, but only one of them reads a little from time to time."""
     monkeypatch.setattr(unread, "STALL_TIMEOUT", 0.3)
     size = 4 << 20
-    async with stage(max_total_output_bytes=4 * size) as one:
+    async with listening_hub(max_total_output_bytes=4 * size) as one:
         with one.client() as slow, crowd(one, 7) as deaf:
             for sock in (slow, *deaf):
                 sock.sendall(FIRST_REQUEST)
@@ -127,7 +127,7 @@ async def test_clients_that_do_not_read_are_disconnected_before_slow_ones(
 
 async def test_expensive_words_are_spread_over_turns() -> None:
     """However many clients ask at once, a heartbeat is delayed by one or two answers at most."""
-    async with stage() as one:
+    async with listening_hub() as one:
         with crowd(one, 20) as clients:
             await one.gather()
             for client in clients:

@@ -31,7 +31,7 @@ def certified(tmp_path_factory: pytest.TempPathFactory) -> Certified:
     certificate can expire later, and an attacker runs no check."""
     authorities = {name: Authority(tmp_path_factory.mktemp(name)) for name in ("ours", "another")}
 
-    def make(issuer: str = "ours", trusted: str = "ours", days: int = 365) -> StartTls | None:
+    def build_start_tls(issuer: str = "ours", trusted: str = "ours", days: int = 365) -> StartTls | None:
         papers = authorities[issuer].issue("member.example", days=days)
         files = PeerTls(authorities[trusted].pem, papers.cert, papers.key)
         contexts = {
@@ -40,4 +40,4 @@ def certified(tmp_path_factory: pytest.TempPathFactory) -> Certified:
         }
         return lambda is_acceptor: TlsConnection(contexts[is_acceptor], is_server=is_acceptor)
 
-    return make
+    return build_start_tls

@@ -26,7 +26,7 @@ from coord_protocol.address import Address
 from coord_protocol.frames import frame
 from tests.certificates import Authority, Papers
 from tests.e2e.clusters import TEST_TIMEOUT
-from tests.server.stage import FIRST_REQUEST, Stage, is_closed, stage
+from tests.server.listening_hub import FIRST_REQUEST, ListeningHub, is_closed, listening_hub
 
 T = TypeVar("T")
 
@@ -62,7 +62,7 @@ def strict(authority: Authority, server: Papers) -> Certificates:
     return load_certificates(TlsSettings(cert=server.cert, key=server.key, ca=authority.pem), PeerTls())
 
 
-async def while_it_serves(one: Stage, work: Callable[[], T]) -> T:
+async def while_it_serves(one: ListeningHub, work: Callable[[], T]) -> T:
     """Run `work` in a thread while the hub runs, and return its result. Inputs of the hub are in `one.seen`."""
     with ThreadPoolExecutor(1) as pool:
         result = pool.submit(work)
@@ -81,7 +81,7 @@ def knock(address: object, context: ssl.SSLContext, session: ssl.SSLSession | No
 
 
 async def test_one_port_accepts_plain_text_and_tls(authority: Authority, strict: Certificates, alice: Papers) -> None:
-    async with stage(strict) as one:
+    async with listening_hub(strict) as one:
         with one.client() as plain:
             plain.sendall(WORDS)
             with await while_it_serves(one, lambda: knock(one.address, authority.client_context(alice))) as sealed:
@@ -97,7 +97,7 @@ async def test_one_port_accepts_plain_text_and_tls(authority: Authority, strict:
 async def test_no_record_contains_parts_of_two_frames(authority: Authority, certificates: Certificates) -> None:
     """kazoo waits for its socket after each frame, so it would not see the rest of a record."""
     frames = [frame(bytes(size)) for size in (16, 0, 16_380, 16, 16_381, 16)]
-    async with stage(certificates) as one:
+    async with listening_hub(certificates) as one:
         with await while_it_serves(one, lambda: knock(one.address, authority.client_context())) as sock:
             one.hub.reply(Replies([(FIRST, b"".join(frames))], []))
 
@@ -108,7 +108,7 @@ async def test_no_record_contains_parts_of_two_frames(authority: Authority, cert
 async def test_tls_port_refuses_plain_text(
     authority: Authority, certificates: Certificates, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async with stage(certificates) as one:
+    async with listening_hub(certificates) as one:
         address = one.listen("tls.client")
         with socket.create_connection(address, timeout=2.0) as plain:
             plain.sendall(b"ruok")
@@ -137,7 +137,7 @@ async def test_required_tls_forbids_plain_text_at_the_client_port(
 
 
 async def test_server_without_a_certificate_refuses_tls(caplog: pytest.LogCaptureFixture) -> None:
-    async with stage() as one:
+    async with listening_hub() as one:
         with one.client() as sock:
             sock.sendall(b"\x16\x03\x01\x02\x00")
             assert await one.gather() == []
@@ -159,7 +159,7 @@ async def test_client_without_a_valid_certificate_is_refused(
         (stranger, "unable to get local issuer certificate", "unknown ca"),
         (late, "certificate has expired", "certificate expired"),
     ]
-    async with stage(strict) as one:
+    async with listening_hub(strict) as one:
         for papers, logged, client_error in refused:
 
             def be_refused(papers: Papers | None = papers) -> bytes:
@@ -180,7 +180,7 @@ async def test_client_that_resumes_a_tls_session_keeps_its_identity(
     """The certificate is not sent again. A server that forgot it would refuse the client access to its own znodes."""
     context = authority.client_context(alice)
     context.maximum_version = version
-    async with stage(strict) as one:
+    async with listening_hub(strict) as one:
         with await while_it_serves(one, lambda: knock(one.address, context)) as first:
             one.hub.reply(Replies([(FIRST, b"a")], []))
             assert first.recv(1) == b"a"  # a ticket would arrive before the data
@@ -194,7 +194,7 @@ async def test_certificate_of_a_connected_client_is_reported_once(
     authority: Authority, strict: Certificates, alice: Papers, caplog: pytest.LogCaptureFixture
 ) -> None:
     soon = authority.client_context(authority.issue("bob@example.org", "bob", days=3))
-    async with stage(strict) as one:
+    async with listening_hub(strict) as one:
         with await while_it_serves(one, lambda: knock(one.address, authority.client_context(alice))):
             for _ in range(2):
                 with await while_it_serves(one, lambda: knock(one.address, soon)):
@@ -214,7 +214,7 @@ async def test_expired_certificate_keeps_no_connection_and_resumes_none(
 ) -> None:
     context = authority.client_context(authority.issue("bob@example.org", "bob", days=3 / DAY))
     context.maximum_version = version
-    async with stage(strict) as one:
+    async with listening_hub(strict) as one:
         with await while_it_serves(one, lambda: knock(one.address, context)) as first:
             session = first.session
             assert await while_it_serves(one, lambda: first.recv(1)) == b""
@@ -232,7 +232,7 @@ async def test_expired_certificate_keeps_no_connection_and_resumes_none(
 async def test_large_data_arrives_in_both_directions(authority: Authority, certificates: Certificates) -> None:
     """No data is left in OpenSSL, where the selector would not notice it."""
     data = random.Random(1).randbytes(5_000_001)
-    async with stage(certificates, max_output_bytes=64 << 20) as one:
+    async with listening_hub(certificates, max_output_bytes=64 << 20) as one:
         with await while_it_serves(one, lambda: knock(one.address, authority.client_context())) as sock:
             await while_it_serves(one, lambda: sock.sendall(data))
             while await one.gather():
@@ -250,7 +250,7 @@ async def test_large_data_arrives_in_both_directions(authority: Authority, certi
 
 
 async def test_many_small_records_in_one_segment_are_all_read(authority: Authority, certificates: Certificates) -> None:
-    async with stage(certificates) as one:
+    async with listening_hub(certificates) as one:
         with await while_it_serves(one, lambda: knock(one.address, authority.client_context())) as sock:
             for number in range(500):
                 sock.sendall(b"%03d" % number)
@@ -269,13 +269,13 @@ async def test_four_letter_word_is_answered_with_tls(authority: Authority, certi
             sock.sendall(b"ruok")
             return sock.recv(100) + sock.recv(100)
 
-    async with stage(certificates) as one:
+    async with listening_hub(certificates) as one:
         assert await while_it_serves(one, ask) == b"imok"
         assert one.seen == []
 
 
 async def test_client_that_closes_tls_is_disconnected(authority: Authority, certificates: Certificates) -> None:
-    async with stage(certificates) as one:
+    async with listening_hub(certificates) as one:
         sock = await while_it_serves(one, lambda: knock(one.address, authority.client_context()))
         (await while_it_serves(one, sock.unwrap)).close()
         assert one.seen[-1] == Closed(FIRST)
@@ -284,7 +284,7 @@ async def test_client_that_closes_tls_is_disconnected(authority: Authority, cert
 async def test_tls_client_that_does_not_read_is_disconnected(
     authority: Authority, certificates: Certificates, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async with stage(certificates, max_output_bytes=100_000) as one:
+    async with listening_hub(certificates, max_output_bytes=100_000) as one:
         with await while_it_serves(one, lambda: knock(one.address, authority.client_context())):
             for _ in range(200):
                 one.hub.reply(Replies([(FIRST, frame(bytes(50_000)))], []))
@@ -303,17 +303,14 @@ async def test_key_update_does_not_disturb_the_connection(certificates: Certific
         ) as client:
             assert client.stdin is not None
             assert client.stdout is not None
-            said = b""
-            for words, answer in [(b"K", b"KEYUPDATE"), (b"K", b"KEYUPDATE"), (b"ruok", b"imok")]:
-                client.stdin.write(words)
-                client.stdin.flush()
-                while answer not in said:
-                    said += os.read(client.stdout.fileno(), 4096)
-                said = b""
-            return answer
+            for _ in range(2):
+                os.write(client.stdin.fileno(), b"K")
+                assert any(b"KEYUPDATE" in line for line in client.stdout), "openssl exited before the key update"
+            os.write(client.stdin.fileno(), b"ruok")
+            return client.stdout.read()  # the server closes the connection after its answer
 
-    async with stage(certificates) as one:
-        assert await while_it_serves(one, change_keys_and_ask) == b"imok"
+    async with listening_hub(certificates) as one:
+        assert b"imok" in await while_it_serves(one, change_keys_and_ask)
 
 
 def client_hello(authority: Authority) -> bytes:
@@ -330,7 +327,7 @@ async def test_incomplete_handshake_times_out(
 ) -> None:
     monkeypatch.setattr("coord.server.network.clients.IDLE_TIMEOUT", 0.2)
     hello = client_hello(authority)
-    async with stage(certificates) as one:
+    async with listening_hub(certificates) as one:
         with one.client() as cut, one.client() as silent:
             cut.sendall(hello[:100])
             silent.sendall(hello)
@@ -373,7 +370,7 @@ async def test_many_handshakes_are_spread_over_turns(
     """Each step takes up to a millisecond. All clients of a failed server arrive at once, and must not delay
     heartbeats."""
     monkeypatch.setattr(sockets, "BYTES_PER_SECOND", 10 * sockets.BYTES_PER_SECOND)  # a fast machine does 70 in 5 ms
-    async with stage(certificates) as one:
+    async with listening_hub(certificates) as one:
         crowd = [Newcomer(authority, one.address) for _ in range(100)]
         await one.gather()
         for _ in ("hello", "finished, which is answered with tickets"):
@@ -396,7 +393,7 @@ async def test_unfinished_handshakes_are_closed_for_new_ones(
 ) -> None:
     """Each may use 230 KB of OpenSSL's memory."""
     monkeypatch.setattr(admission, "MAX_HANDSHAKES", 5)
-    async with stage(certificates) as one:
+    async with listening_hub(certificates) as one:
         crowd = [Newcomer(authority, one.address) for _ in range(20)]
         for client in crowd:
             client.step()
@@ -413,7 +410,7 @@ async def test_invalid_data_closes_only_its_own_connection(authority: Authority,
     """Invalid data is sent before, during and after the handshake."""
     rng = random.Random(1)
     hello = client_hello(authority)
-    async with stage(certificates) as one:
+    async with listening_hub(certificates) as one:
         with await while_it_serves(one, lambda: knock(one.address, authority.client_context())) as honest:
             for _ in range(300):
                 damaged = bytearray(hello)

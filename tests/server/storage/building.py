@@ -12,11 +12,11 @@ ME = MemberId(1)
 SEGMENT_BYTES = 16 * 1024
 
 
-def run(first: int, data: bytes = b"x", count: int = 1, term: int = 1) -> EntryBatch:
+def entry_batch(first: int, data: bytes = b"x", count: int = 1, term: int = 1) -> EntryBatch:
     return EntryBatch(Index(first), count, Term(term), data)
 
 
-def runs(*persists: Persist) -> list[EntryBatch]:
+def batches_of(*persists: Persist) -> list[EntryBatch]:
     return [each for persist in persists for each in persist.batches]
 
 

@@ -18,7 +18,7 @@ from coord.core.replica.disk_requests import (
 )
 from coord.server.storage.snapshot_files import SNAPSHOTS_NAME
 from coord.server.storage.store import Store
-from tests.server.storage.building import append, open_store, run
+from tests.server.storage.building import append, entry_batch, open_store
 from tests.server.storage.simulated import SimulatedFiles
 
 CLUSTER = 0xC0FFEE
@@ -31,15 +31,15 @@ def place(index: int, term: int = 1) -> LogId:
 
 
 def entry(index: int, term: int = 1) -> EntryBatch:
-    return run(index, b"entry %d of term %d;" % (index, term) * 20, term=term)
+    return entry_batch(index, b"entry %d of term %d;" % (index, term) * 20, term=term)
 
 
 def entries(first: int, last: int, term: int = 1) -> list[EntryBatch]:
     return [entry(index, term) for index in range(first, last + 1)]
 
 
-def state(runs: Sequence[EntryBatch]) -> list[bytes]:
-    return [each.data for each in runs]
+def state(batches: Sequence[EntryBatch]) -> list[bytes]:
+    return [each.data for each in batches]
 
 
 def restart(at: LogId, *appended: EntryBatch) -> Persist:
@@ -97,9 +97,9 @@ def fetch(store: Store, file: ChunkRead) -> SnapshotReceived:
 def leaders_file(last: int = 20, term: int = 2) -> ChunkRead:
     """Return a snapshot file of a member with the entries 1 to 11 of term 1, and later ones of `term`."""
     store = live_store(SimulatedFiles())
-    runs = [*entries(1, 11), *entries(12, last, term)]
-    store.write([append(*runs)])
-    save(store, place(last, term), state(runs))
+    batches = [*entries(1, 11), *entries(12, last, term)]
+    store.write([append(*batches)])
+    save(store, place(last, term), state(batches))
     return file_of(store, place(last, term))
 
 

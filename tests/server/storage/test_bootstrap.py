@@ -18,7 +18,7 @@ PIECES = [b"one", b"two" * 1000, b"three"]
 IDENTITY = Identity(MemberId(1), cluster=0xC0FFEE, incarnation=0, directory=4711)
 
 
-def make(files: SimulatedFiles) -> None:
+def bootstrap(files: SimulatedFiles) -> None:
     bootstrap_directory(files, IDENTITY, PLACE, CHAIN, PIECES, SEGMENT_BYTES)
 
 
@@ -39,7 +39,7 @@ def is_whole(files: SimulatedFiles) -> bool:
 def test_new_directory_is_durable() -> None:
     files = SimulatedFiles()
 
-    make(files)
+    bootstrap(files)
 
     assert is_whole(files.after_crash(nothing))
 
@@ -53,9 +53,9 @@ def test_incomplete_directory_is_refused(choice: str | int) -> None:
         files = SimulatedFiles()
         files.crash_at = operation
         try:
-            make(files)
+            bootstrap(files)
         except PowerLost:
-            found.append(after(files.after_crash(survives)))
+            found.append(classify_directory(files.after_crash(survives)))
         else:
             break
     assert found == sorted(found, key=["empty", "refused", "whole"].index)
@@ -63,7 +63,7 @@ def test_incomplete_directory_is_refused(choice: str | int) -> None:
     assert found.count("refused") > 15
 
 
-def after(files: SimulatedFiles) -> str:
+def classify_directory(files: SimulatedFiles) -> str:
     began = IDENTITY_NAME in files.names()
     try:
         assert is_whole(files) == began

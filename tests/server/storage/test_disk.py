@@ -36,7 +36,7 @@ from coord.server.storage.hash_chain import LogSummary
 from coord.server.storage.snapshot_files import SnapshotFiles
 from coord.server.storage.snapshot_format import name_of
 from coord.server.storage.store import Store
-from tests.server.storage.building import append, open_store, run, stored
+from tests.server.storage.building import append, entry_batch, open_store, stored
 from tests.server.storage.simulated import SimulatedFiles
 
 WAIT = 10.0  # seconds; only a failing test waits this long
@@ -106,17 +106,17 @@ class SlowFiles(SimulatedFiles):
 
 
 def entry(token: int) -> Persist:
-    return msgspec.structs.replace(append(run(token, b"data")), token=token)
+    return msgspec.structs.replace(append(entry_batch(token, b"data")), token=token)
 
 
-def make(files: Files) -> tuple[Disk, Loop, Store]:
+def open_disk(files: Files) -> tuple[Disk, Loop, Store]:
     loop = Loop()
     store = open_store(files)
     return Disk(store, loop.post, loop.fail, Durations()), loop, store
 
 
 def test_durations_of_all_writes_are_measured() -> None:
-    disk, loop, _ = make(SimulatedFiles())
+    disk, loop, _ = open_disk(SimulatedFiles())
 
     for token in range(1, 6):
         disk.submit(entry(token))
@@ -132,7 +132,7 @@ def test_durations_of_all_writes_are_measured() -> None:
 
 def test_failed_write_is_never_confirmed() -> None:
     files = SimulatedFiles()
-    disk, loop, _ = make(files)
+    disk, loop, _ = open_disk(files)
     files.errors["write"] = OSError(errno.EIO, "Input/output error")
 
     disk.submit(entry(1))
@@ -145,7 +145,7 @@ def test_failed_write_is_never_confirmed() -> None:
 
 def test_first_slow_sync_of_a_fast_disk_does_not_block_loop() -> None:
     files = SlowFiles()
-    disk, loop, _ = make(files)
+    disk, loop, _ = open_disk(files)
     for token in range(1, 100):
         disk.submit(entry(token))
         loop.wait_for(token)
@@ -163,7 +163,7 @@ def test_first_slow_sync_of_a_fast_disk_does_not_block_loop() -> None:
 def test_slow_disk_groups_writes() -> None:
     """Group commit: the first entry is written alone, and eight later ones together, with two syncs in total."""
     files = SlowFiles()
-    disk, loop, _ = make(files)
+    disk, loop, _ = open_disk(files)
     before = files.syncs
     with files.stuck():
         disk.submit(entry(1))
@@ -181,7 +181,7 @@ def test_slow_disk_groups_writes() -> None:
 def test_work_between_writes_costs_no_sync() -> None:
     """Clients can ask for a proof after each write, and a slow disk would fall behind further and further."""
     files = SlowFiles()
-    disk, loop, _ = make(files)
+    disk, loop, _ = open_disk(files)
     with files.stuck():
         disk.submit(entry(1))
         assert files.is_reached.wait(WAIT)
@@ -209,7 +209,7 @@ def test_new_file_and_its_directory_are_synced_at_the_same_time(tmp_path: Path) 
 
 def test_turn_without_writes_does_nothing() -> None:
     files = SimulatedFiles()
-    disk, loop, _ = make(files)
+    disk, loop, _ = open_disk(files)
     before = files.operations
 
     disk.submit(None)
@@ -221,7 +221,7 @@ def test_turn_without_writes_does_nothing() -> None:
 
 def test_close_writes_everything() -> None:
     files = SimulatedFiles()
-    disk, loop, _ = make(files)
+    disk, loop, _ = open_disk(files)
     for token in range(1, 100):
         disk.submit(entry(token))
 
@@ -234,7 +234,7 @@ def test_close_writes_everything() -> None:
 
 def test_failure_reaches_loop_and_stops_answers() -> None:
     files = SimulatedFiles()
-    disk, loop, _ = make(files)
+    disk, loop, _ = open_disk(files)
     disk.submit(entry(1))
     loop.wait_for(1)
     files.errors["sync"] = OSError(errno.EIO, "Input/output error")
@@ -253,7 +253,7 @@ def test_failure_reaches_loop_and_stops_answers() -> None:
 def test_cluster_id_is_written_in_order() -> None:
     """Only one thread may use the store at a time. Writes submitted meanwhile are done later."""
     files = SlowFiles()
-    disk, loop, _ = make(files)
+    disk, loop, _ = open_disk(files)
     with files.stuck():
         disk.adopt_cluster(77)
         for token in range(1, 6):
@@ -270,7 +270,7 @@ def test_cluster_id_is_written_in_order() -> None:
 
 def test_directory_of_other_cluster_is_failure() -> None:
     files = SimulatedFiles()
-    disk, loop, _ = make(files)
+    disk, loop, _ = open_disk(files)
     disk.adopt_cluster(77)
     disk.adopt_cluster(78)
     loop.wait_for_failure()
@@ -303,7 +303,7 @@ def snapshot(at: LogId, *pieces: bytes) -> list[DiskRequest]:
 
 def test_snapshot_is_answered_by_piece_and_when_durable() -> None:
     files = SimulatedFiles()
-    disk, loop, _ = make(files)
+    disk, loop, _ = open_disk(files)
     disk.submit(entry(1))
     disk.work(snapshot(place(1), b"one", b"two"))
 
@@ -321,7 +321,7 @@ def test_snapshot_is_answered_by_piece_and_when_durable() -> None:
 
 def test_log_is_written_while_snapshot_is_blocked() -> None:
     files = SlowSnapshots()
-    disk, loop, _ = make(files)
+    disk, loop, _ = open_disk(files)
     disk.submit(entry(1))
     with files.stuck():
         disk.work(snapshot(place(1), b"state"))
@@ -371,7 +371,7 @@ def test_snapshot_gets_log_hash_before_log_restarts() -> None:
     head = other.kept[0]
     data = other._files.read(name_of(at), 0, head.size)
     files = SlowFiles()
-    disk, loop, _ = make(files)
+    disk, loop, _ = open_disk(files)
     disk.work([BeginReceive(at), WriteReceived(at, head.id, head.size, 0, data)])
     assert loop.wait_for_answers(2)[1] == SnapshotReceived(at, head.id, head.size, is_whole=True)
     with files.stuck():
@@ -391,7 +391,7 @@ def test_snapshot_gets_log_hash_before_log_restarts() -> None:
 
 def test_snapshot_failure_is_disk_failure() -> None:
     files = SimulatedFiles()
-    disk, loop, _ = make(files)
+    disk, loop, _ = open_disk(files)
     disk.submit(entry(1))
     loop.wait_for(1)
     files.errors["grow"] = OSError(errno.EIO, "Input/output error")  # only snapshots use `grow`
@@ -412,7 +412,7 @@ def test_snapshot_failure_is_disk_failure() -> None:
 
 def test_failures_in_two_threads_are_reported_once() -> None:
     files = SlowFiles()
-    disk, loop, _ = make(files)
+    disk, loop, _ = open_disk(files)
     disk.submit(entry(1))
     disk.work(snapshot(place(1), b"state")[:2])
     loop.wait_for(1)
@@ -430,7 +430,7 @@ def test_failures_in_two_threads_are_reported_once() -> None:
 def test_close_abandons_unfinished_snapshot(tmp_path: object) -> None:
     for _ in range(10):  # at different points of the thread's work
         files = RealFiles(f"{tmp_path}/data")
-        disk, loop, store = make(files)
+        disk, loop, store = open_disk(files)
         index = len(store.stored.batches) + 1
         disk.submit(entry(index))
         disk.work([BeginSnapshot(place(index), 0), *(WritePiece(bytes(100_000)) for _ in range(50))])
@@ -443,7 +443,7 @@ def test_close_abandons_unfinished_snapshot(tmp_path: object) -> None:
 
 
 def test_snapshots_are_found_after_restart(tmp_path: object) -> None:
-    disk, loop, _ = make(RealFiles(f"{tmp_path}/data"))
+    disk, loop, _ = open_disk(RealFiles(f"{tmp_path}/data"))
     for token in (1, 2, 3):
         disk.submit(entry(token))
         disk.work(snapshot(place(token), b"state %d" % token))
@@ -460,7 +460,7 @@ def test_snapshots_are_found_after_restart(tmp_path: object) -> None:
 def test_snapshot_is_abandoned_if_disk_is_full() -> None:
     """The log still has everything. The draft is deleted, because the log may need the space."""
     files = SimulatedFiles()
-    disk, loop, _ = make(files)
+    disk, loop, _ = open_disk(files)
     disk.submit(entry(1))
     loop.wait_for(1)
     files.errors["grow"] = OSError(errno.ENOSPC, "No space left on device")
@@ -477,7 +477,7 @@ def test_snapshot_is_abandoned_if_disk_is_full() -> None:
 def test_older_snapshot_makes_room_only_if_the_newest_replaces_it(newest: str, kept: list[int]) -> None:
     """A snapshot after the abandoned position was received, and may never be installed. It replaces nothing yet."""
     files = SimulatedFiles()
-    disk, loop, _ = make(files)
+    disk, loop, _ = open_disk(files)
     for token in range(1, 5):
         disk.submit(entry(token))
     disk.work([*snapshot(place(1), b"state"), *snapshot(place(3), b"state")])
@@ -497,7 +497,7 @@ def test_older_snapshot_makes_room_only_if_the_newest_replaces_it(newest: str, k
 @pytest.mark.ci
 def test_full_disk_is_reported_without_any_write() -> None:
     files = SimulatedFiles()
-    disk, loop, _ = make(files)
+    disk, loop, _ = open_disk(files)
 
     files.free = 0
 

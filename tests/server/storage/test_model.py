@@ -40,7 +40,7 @@ class LogModel(RuleBasedStateMachine):
 
     def persists(self, data: st.DataObject) -> tuple[list[Persist], Stored]:
         """Return random writes, and the content of the log after them."""
-        runs, hard_state, values = list(self.batches), self.hard_state, dict(self.values)
+        batches, hard_state, values = list(self.batches), self.hard_state, dict(self.values)
         persists = []
         for token in range(data.draw(st.integers(1, 3))):
             new_state, first, added = None, None, []
@@ -49,14 +49,16 @@ class LogModel(RuleBasedStateMachine):
                 term = Term(hard_state.term + data.draw(st.integers(0, 2)))
                 new_state = hard_state = HardState(term, None if vote is None else MemberId(vote))
             if data.draw(st.integers(0, 4)) == 0:
-                first = Index(data.draw(st.integers(1, runs[-1].last + 2 if runs else 2)))
-                runs = [run for run in runs if run.first < first]
+                first = Index(data.draw(st.integers(1, batches[-1].last + 2 if batches else 2)))
+                batches = [batch for batch in batches if batch.first < first]
             for _ in range(data.draw(st.integers(0, 3))):
-                next_index = Index(runs[-1].last + 1 if runs else 1)
+                next_index = Index(batches[-1].last + 1 if batches else 1)
                 size = data.draw(sizes)
-                run = EntryBatch(next_index, data.draw(st.integers(1, 9)), hard_state.term, bytes([size % 256]) * size)
-                runs.append(run)
-                added.append(run)
+                batch = EntryBatch(
+                    next_index, data.draw(st.integers(1, 9)), hard_state.term, bytes([size % 256]) * size
+                )
+                batches.append(batch)
+                added.append(batch)
             changes = data.draw(st.dictionaries(keys, st.sampled_from([b"", b"a", b"b" * 600]), max_size=2))
             for key, value in changes.items():
                 if value:
@@ -64,7 +66,7 @@ class LogModel(RuleBasedStateMachine):
                 else:
                     values = {other: kept for other, kept in values.items() if not other.startswith(key)}
             persists.append(Persist(token, new_state, first, added, values=changes or None))
-        return persists, Stored(hard_state, runs, values=values)
+        return persists, Stored(hard_state, batches, values=values)
 
     def expect(self, stored: Stored) -> None:
         self.hard_state, self.batches, self.values = stored.hard_state, stored.batches, stored.values

@@ -11,7 +11,17 @@ from coord.server.storage.errors import CorruptLog, ForeignDirectory, NewerForma
 from coord.server.storage.records import SECTOR_BYTES
 from coord.server.storage.recovery import recover
 from coord.testing.sim.servers.disk import PowerLost
-from tests.server.storage.building import ME, append, found_in, open_wal, run, runs, truncate, vote, write_log
+from tests.server.storage.building import (
+    ME,
+    append,
+    batches_of,
+    entry_batch,
+    found_in,
+    open_wal,
+    truncate,
+    vote,
+    write_log,
+)
 from tests.server.storage.simulated import SimulatedFiles, everything, some
 
 FIRST = "0000000001.wal"
@@ -21,10 +31,10 @@ SECOND = "0000000002.wal"
 def small_log() -> tuple[SimulatedFiles, list[int], list[EntryBatch]]:
     """Return a log with six batches in one segment: its files, the offset of each batch, and its entry batches."""
     persists = [
-        append(run(1, b"a" * 100)),
+        append(entry_batch(1, b"a" * 100)),
         vote(2, 3),
-        append(run(2, b"b" * 700, count=5)),
-        append(run(7, b"c"), run(8, b"d" * 30)),
+        append(entry_batch(2, b"b" * 700, count=5)),
+        append(entry_batch(7, b"c"), entry_batch(8, b"d" * 30)),
     ]
     files = SimulatedFiles()
     wal = open_wal(files, segment_bytes=8192)
@@ -34,7 +44,7 @@ def small_log() -> tuple[SimulatedFiles, list[int], list[EntryBatch]]:
         ends.append(len(files.content(FIRST).rstrip(b"\0")))
     wal.mark()
     starts = [0] + [-(-end // SECTOR_BYTES) * SECTOR_BYTES for end in ends]
-    return files, starts, runs(*persists)
+    return files, starts, batches_of(*persists)
 
 
 def damaged(files: SimulatedFiles, name: str, offset: int, data: bytes) -> SimulatedFiles:
@@ -62,8 +72,8 @@ def test_truncated_log_keeps_complete_batches(how: str) -> None:
         batches = sum(1 for end in starts[1:] if end <= cut or not any(lost_data[: end - cut]))
         assert found.batches == written[: batches_after[batches]], f"cut at {cut}"
         assert found.torn is None or found.torn.offset == starts[batches]
-        write_log(torn, append(run(found.hashes.next_index, b"instead")))
-        assert found_in(torn).batches == [*found.batches, run(found.hashes.next_index, b"instead")]
+        write_log(torn, append(entry_batch(found.hashes.next_index, b"instead")))
+        assert found_in(torn).batches == [*found.batches, entry_batch(found.hashes.next_index, b"instead")]
 
 
 @pytest.mark.ci
@@ -109,10 +119,10 @@ def test_last_batch_may_miss_any_sectors() -> None:
     """The last batch has eight sectors and was not acknowledged. Each subset of them is tested."""
     files = SimulatedFiles()
     wal = open_wal(files)
-    wal.write([append(run(1, b"acknowledged"))])
+    wal.write([append(entry_batch(1, b"acknowledged"))])
     before = files.copy()
     offset = 2 * SECTOR_BYTES
-    wal.write([append(run(2, random.Random(1).randbytes(2000)), run(3, b"m" * 1800))])
+    wal.write([append(entry_batch(2, random.Random(1).randbytes(2000)), entry_batch(3, b"m" * 1800))])
     sectors = range(offset, offset + 8 * SECTOR_BYTES, SECTOR_BYTES)
     for kept in itertools.product([False, True], repeat=len(sectors)):
         torn = before.copy()
@@ -124,7 +134,7 @@ def test_last_batch_may_miss_any_sectors() -> None:
         if all(kept):
             assert [each.first for each in found.batches] == [1, 2, 3]
         else:
-            assert found.batches == [run(1, b"acknowledged")]
+            assert found.batches == [entry_batch(1, b"acknowledged")]
             assert (found.torn is None) == (not any(kept))
 
 
@@ -133,9 +143,9 @@ def test_last_batch_may_miss_any_bytes() -> None:
     """Some disks do not write sectors atomically, so each byte may be missing."""
     files = SimulatedFiles()
     wal = open_wal(files)
-    wal.write([append(run(1, b"acknowledged"))])
+    wal.write([append(entry_batch(1, b"acknowledged"))])
     before = files.copy()
-    wal.write([append(run(2, b"m" * 700))])
+    wal.write([append(entry_batch(2, b"m" * 700))])
     whole = files.content(FIRST)
     for seed in range(300):
         dice = random.Random(seed)
@@ -148,17 +158,17 @@ def test_last_batch_may_miss_any_bytes() -> None:
 
         found = found_in(torn)
 
-        assert found.batches == [run(1, b"acknowledged")] or bytes(content) == bytes(whole)
+        assert found.batches == [entry_batch(1, b"acknowledged")] or bytes(content) == bytes(whole)
 
 
 def test_torn_batch_is_removed_permanently() -> None:
     """Its remains must not affect the recovery of later batches at the same place."""
     files = SimulatedFiles()
     wal = open_wal(files)
-    wal.write([append(run(1))])
+    wal.write([append(entry_batch(1))])
     files.crash_at = files.operations + 1  # after the write, before the sync
     with pytest.raises(PowerLost):
-        wal.write([append(run(2, b"t" * 5000))])
+        wal.write([append(entry_batch(2, b"t" * 5000))])
     for seed in range(50):
         torn = files.after_crash(some(seed))
 
@@ -166,9 +176,9 @@ def test_torn_batch_is_removed_permanently() -> None:
             found = found_in(torn)
             open_wal(torn)
         assert found.torn is None
-        write_log(torn, append(run(found.hashes.next_index, b"instead")))
+        write_log(torn, append(entry_batch(found.hashes.next_index, b"instead")))
 
-        assert found_in(torn).batches[0] == run(1)
+        assert found_in(torn).batches[0] == entry_batch(1)
         assert found_in(torn).batches[-1].data == b"instead"
 
 
@@ -176,17 +186,17 @@ def test_torn_batch_is_removed_permanently() -> None:
 def test_torn_first_batch_of_segment_is_cut_off() -> None:
     files = SimulatedFiles()
     wal = open_wal(files, segment_bytes=4096)
-    wal.write([append(run(1, b"a" * 3000))])
+    wal.write([append(entry_batch(1, b"a" * 3000))])
     files.crash_at = files.operations + 2  # the segment is created and written, but nothing is synced
     with pytest.raises(PowerLost):
-        wal.write([append(run(2, b"b" * 3000))])
+        wal.write([append(entry_batch(2, b"b" * 3000))])
 
     outcomes = set()
     for seed in range(200):
         torn = files.after_crash(some(seed))
         found = found_in(torn)
         outcomes.add((SECOND in torn.names(), len(found.batches)))
-        write_log(torn, append(run(found.hashes.next_index, b"instead")), segment_bytes=4096)
+        write_log(torn, append(entry_batch(found.hashes.next_index, b"instead")), segment_bytes=4096)
 
         assert found_in(torn).batches[-1].data == b"instead"
 
@@ -195,7 +205,7 @@ def test_torn_first_batch_of_segment_is_cut_off() -> None:
 
 def two_segments() -> SimulatedFiles:
     files = SimulatedFiles()
-    write_log(files, vote(1, 1), *(append(run(index, b"x" * 900)) for index in range(1, 6)), segment_bytes=4096)
+    write_log(files, vote(1, 1), *(append(entry_batch(index, b"x" * 900)) for index in range(1, 6)), segment_bytes=4096)
     assert files.names() == [FIRST, SECOND]
     return files
 
@@ -221,7 +231,7 @@ def test_lost_sectors_of_earlier_segment_are_found() -> None:
 
 def test_missing_segment_is_reported() -> None:
     files = SimulatedFiles()
-    write_log(files, *(append(run(index, b"x" * 900)) for index in range(1, 20)), segment_bytes=4096)
+    write_log(files, *(append(entry_batch(index, b"x" * 900)) for index in range(1, 20)), segment_bytes=4096)
     for name in files.names()[1:-1]:
         gone = files.copy()
         gone.remove(name)
@@ -234,7 +244,7 @@ def test_missing_segment_is_reported() -> None:
 
 def test_segment_of_zeros_is_reported() -> None:
     files = SimulatedFiles()
-    write_log(files, *(append(run(index, b"x" * 900)) for index in range(1, 20)), segment_bytes=4096)
+    write_log(files, *(append(entry_batch(index, b"x" * 900)) for index in range(1, 20)), segment_bytes=4096)
 
     with pytest.raises(CorruptLog, match="empty") as caught:
         found_in(damaged(files, SECOND, 0, bytes(4096)))
@@ -247,7 +257,7 @@ def test_segment_with_wrong_vote_is_refused() -> None:
     wal = open_wal(files, segment_bytes=1024)
     wal.write([vote(1, 1)])
     wal._hard_state = HardState(Term(1), MemberId(2))  # no correct server writes this
-    wal.write([append(run(1, b"x" * 900))])
+    wal.write([append(entry_batch(1, b"x" * 900))])
 
     with pytest.raises(CorruptLog, match="continues from another state"):
         found_in(files)
@@ -255,7 +265,7 @@ def test_segment_with_wrong_vote_is_refused() -> None:
 
 def test_segment_of_other_log_is_refused() -> None:
     ours, theirs = two_segments(), SimulatedFiles()
-    write_log(theirs, *(append(run(index, b"y" * 900)) for index in range(1, 6)), segment_bytes=4096)
+    write_log(theirs, *(append(entry_batch(index, b"y" * 900)) for index in range(1, 6)), segment_bytes=4096)
 
     with pytest.raises(CorruptLog, match="does not continue"):
         found_in(damaged(ours, SECOND, 0, bytes(theirs.content(SECOND))))
@@ -299,12 +309,12 @@ def test_remains_of_torn_batch_do_not_affect_next_one() -> None:
     wal = open_wal(files)
     files.crash_at = files.operations + 1
     with pytest.raises(PowerLost):
-        wal.write([append(run(1, b"t" * 8000))])
+        wal.write([append(entry_batch(1, b"t" * 8000))])
     torn = files.after_crash(everything)
     torn.content(FIRST)[512:2048] = bytes(1536)
     wal = open_wal(torn)
     before = torn.copy()
-    wal.write([append(run(1, b"s" * 700))])
+    wal.write([append(entry_batch(1, b"s" * 700))])
     before.content(FIRST)[1024:1536] = torn.content(FIRST)[1024:1536]
 
     assert found_in(before).batches == []
@@ -319,16 +329,16 @@ def test_copy_of_log_in_client_data_is_ignored(segment_bytes: int, name: str, he
     files = SimulatedFiles()
     wal = open_wal(files, segment_bytes)
     for index in range(1, 4):
-        wal.write([append(run(index, b"x" * 900))])
+        wal.write([append(entry_batch(index, b"x" * 900))])
     copy = bytes(files.content(FIRST)[:4096])
     if name == SECOND:
         other = SimulatedFiles()
-        write_log(other, *(append(run(index, b"y")) for index in range(1, 50)), segment_bytes=16384)
+        write_log(other, *(append(entry_batch(index, b"y")) for index in range(1, 50)), segment_bytes=16384)
         copy = bytes(other.content(SECOND)[:4096])
     is_clean = len(files.content(FIRST).rstrip(b"\0"))
     files.crash_at = files.operations + (1 if name == FIRST else 2)
     with pytest.raises(PowerLost):
-        wal.write([append(run(4, b"x" * (SECTOR_BYTES - head_bytes) + copy + b"x" * 900))])
+        wal.write([append(entry_batch(4, b"x" * (SECTOR_BYTES - head_bytes) + copy + b"x" * 900))])
     torn = files.after_crash(everything)
     start = -(-is_clean // SECTOR_BYTES) * SECTOR_BYTES if name == FIRST else 0
     assert torn.content(name)[start + SECTOR_BYTES : start + SECTOR_BYTES + 4] == b"CWL1"
@@ -352,7 +362,7 @@ def test_log_of_newer_release_is_refused(monkeypatch: pytest.MonkeyPatch) -> Non
     files = SimulatedFiles()
     with monkeypatch.context() as newer:
         newer.setattr("coord.server.storage.wal.FORMAT", 2)
-        write_log(files, append(run(1)))
+        write_log(files, append(entry_batch(1)))
 
     with pytest.raises(NewerFormat, match="format 2"):
         recover(files, ME)
@@ -361,11 +371,11 @@ def test_log_of_newer_release_is_refused(monkeypatch: pytest.MonkeyPatch) -> Non
 def test_truncation_in_torn_batch_has_no_effect() -> None:
     files = SimulatedFiles()
     wal = open_wal(files)
-    wal.write([append(run(1), run(2))])
+    wal.write([append(entry_batch(1), entry_batch(2))])
     files.crash_at = files.operations + 1
     with pytest.raises(PowerLost):
-        wal.write([truncate(1, run(1, b"y" * 2000, term=2))])
+        wal.write([truncate(1, entry_batch(1, b"y" * 2000, term=2))])
 
     torn = files.after_crash(some(3))
 
-    assert found_in(torn).batches == [run(1), run(2)]
+    assert found_in(torn).batches == [entry_batch(1), entry_batch(2)]

@@ -10,7 +10,7 @@ from coord.server.storage.errors import DamagedDirectory
 from coord.server.storage.identity import IDENTITY_NAME
 from coord.server.storage.store import Store
 from coord.testing.sim.servers.disk import PowerLost
-from tests.server.storage.building import ME, SEGMENT_BYTES, append, open_store, run, vote
+from tests.server.storage.building import ME, SEGMENT_BYTES, append, entry_batch, open_store, vote
 from tests.server.storage.lives import snapshot_path
 from tests.server.storage.simulated import SimulatedFiles, nothing, some
 from tests.server.storage.snapshot_files import NEW, log_begins_at_the_newest, two_snapshots
@@ -27,7 +27,7 @@ def three_segments() -> SimulatedFiles:
     files = SimulatedFiles()
     store = open_store(files)
     for index in range(1, 31):
-        store.write([append(run(index, b"%04d" % index * 250))])
+        store.write([append(entry_batch(index, b"%04d" % index * 250))])
     store.close()
     return files
 

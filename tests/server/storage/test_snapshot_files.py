@@ -24,7 +24,7 @@ from coord.server.storage.files import Files
 from coord.server.storage.snapshot_format import END, END_DATA, encode_piece
 from coord.server.storage.store import Store
 from coord.testing.sim.servers.disk import PowerLost
-from tests.server.storage.building import append, open_store, run, truncate, vote
+from tests.server.storage.building import append, entry_batch, open_store, truncate, vote
 from tests.server.storage.lives import entries, fetch, file_of, live_store, restart
 from tests.server.storage.simulated import SimulatedFiles, everything, nothing, some
 
@@ -55,7 +55,7 @@ def written(count: int = 20, snapshots: tuple[int, ...] = (5, 10), *, cuts: bool
     store = open_store(files, SEGMENT_BYTES)
     store.write([vote(1, 1)])
     for index in range(1, count + 1):
-        store.write([append(run(index, bytes([index]) * 300))])
+        store.write([append(entry_batch(index, bytes([index]) * 300))])
         if index in snapshots:
             saved = snapshot(store, place(index))
             if cuts:
@@ -141,7 +141,7 @@ def test_damaged_snapshot_is_not_counted_as_kept() -> None:
 def test_snapshot_of_other_log_is_refused() -> None:
     files, other = written(), SimulatedFiles()
     store = open_store(other, SEGMENT_BYTES)
-    store.write([*(append(run(index, b"other")) for index in range(1, 16))])
+    store.write([*(append(entry_batch(index, b"other")) for index in range(1, 16))])
     snapshot(store, place(15))
     store.close()
     name = snapshot_names(other)[0]
@@ -303,10 +303,10 @@ def test_log_can_be_truncated_before_its_first_segment() -> None:
     files = SimulatedFiles()
     store = open_store(files, SEGMENT_BYTES)
     for index in range(1, 13):
-        store.write([append(run(index, bytes(300)))])
-    store.write([truncate(6, run(6, bytes(300), term=2))])
+        store.write([append(entry_batch(index, bytes(300)))])
+    store.write([truncate(6, entry_batch(6, bytes(300), term=2))])
     for index in range(7, 30):
-        store.write([append(run(index, bytes(300), term=2))])
+        store.write([append(entry_batch(index, bytes(300), term=2))])
         if index in (14, 16):
             snapshot(store, place(index, 2))
     store.cut_log(Index(14))

@@ -199,11 +199,11 @@ def test_received_snapshot_of_newer_release_is_refused(monkeypatch: pytest.Monke
 def test_log_that_reaches_received_snapshot_is_kept() -> None:
     files = SimulatedFiles()
     store = live_store(files)
-    runs = [*entries(1, 11), *entries(12, 22, 2)]
-    store.write([append(*runs)])
+    batches = [*entries(1, 11), *entries(12, 22, 2)]
+    store.write([append(*batches)])
     fetch(store, LEADERS)
 
-    assert live_store(files).stored.batches == runs
+    assert live_store(files).stored.batches == batches
 
 
 def test_log_is_kept_after_oldest_snapshot() -> None:

@@ -19,7 +19,7 @@ from coord.server.storage.errors import (
 from coord.server.storage.files import Files, RealFiles
 from coord.server.storage.store import Store
 from coord.testing.sim.servers.disk import PowerLost
-from tests.server.storage.building import ME, append, open_store, run, stored, truncate, vote
+from tests.server.storage.building import ME, append, entry_batch, open_store, stored, truncate, vote
 from tests.server.storage.simulated import SimulatedFiles, everything, nothing, some
 
 IDENTITY = "identity.json"
@@ -38,13 +38,13 @@ def test_store_finds_earlier_data() -> None:
     files = SimulatedFiles()
     store = open_store(files)
     store.adopt_cluster(CLUSTER)
-    store.write([vote(3, 2), append(run(1, b"a"), run(2, b"b"))])
+    store.write([vote(3, 2), append(entry_batch(1, b"a"), entry_batch(2, b"b"))])
     store.close()
 
     before = store.incarnation
     store = open_store(files)
 
-    assert store.stored == Stored(HardState(Term(3), MemberId(2)), [run(1, b"a"), run(2, b"b")])
+    assert store.stored == Stored(HardState(Term(3), MemberId(2)), [entry_batch(1, b"a"), entry_batch(2, b"b")])
     assert store.cluster_id == CLUSTER
     assert store.incarnation > before
 
@@ -70,7 +70,7 @@ def test_damage_after_close_is_found() -> None:
     """Damage in the last batch of a stopped server must not look like a torn write."""
     files = SimulatedFiles()
     store = open_store(files)
-    store.write([append(run(1, b"acknowledged"))])
+    store.write([append(entry_batch(1, b"acknowledged"))])
     store.close()
     content = files.content("0000000001.wal")
     content[content.index(b"acknowledged")] ^= 1
@@ -92,7 +92,7 @@ def test_directory_of_another_member_is_refused() -> None:
 
 def test_owner_is_checked_before_log() -> None:
     files = SimulatedFiles()
-    open_store(files).write([append(run(1))])
+    open_store(files).write([append(entry_batch(1))])
     files.content("0000000001.wal")[100] ^= 1
 
     with pytest.raises(ForeignDirectory):
@@ -135,7 +135,7 @@ def test_changed_byte_in_identity_is_found() -> None:
 
 def test_log_without_identity_is_refused() -> None:
     files = SimulatedFiles()
-    open_store(files).write([append(run(1))])
+    open_store(files).write([append(entry_batch(1))])
     files.remove(IDENTITY)
 
     with pytest.raises(CorruptIdentity, match="is missing, though there is a log"):
@@ -208,14 +208,14 @@ def live(files: Files, promises: Promises) -> None:
         promises.term = term
         for _ in range(3):
             first = len(promises.batches) + 1
-            added = [run(first, b"x" * 300, term=term), run(first + 1, b"y" * 300, term=term)]
+            added = [entry_batch(first, b"x" * 300, term=term), entry_batch(first + 1, b"y" * 300, term=term)]
             promises.next_batches = promises.batches + added
             store.write([append(*added)])
             promises.batches = promises.next_batches
         if term == 1:
             store.adopt_cluster(CLUSTER)
             promises.cluster = CLUSTER
-        promises.next_batches = [*promises.batches[:-1], run(len(promises.batches), b"z" * 1800, term=term)]
+        promises.next_batches = [*promises.batches[:-1], entry_batch(len(promises.batches), b"z" * 1800, term=term)]
         store.write([truncate(len(promises.batches), promises.next_batches[-1])])
         promises.batches = promises.next_batches
         store.close()
@@ -285,12 +285,12 @@ def test_failed_disk_is_not_used_again(method: str) -> None:
     files.errors[method] = OSError(errno.EIO, "Input/output error")
 
     with pytest.raises(DiskFailed, match="Input/output error"):
-        store.write([append(run(1))])
+        store.write([append(entry_batch(1))])
 
     files.errors.clear()
     before = files.operations
     with pytest.raises(DiskFailed):
-        store.write([append(run(1))])
+        store.write([append(entry_batch(1))])
     with pytest.raises(DiskFailed):
         store.adopt_cluster(CLUSTER)
     store.close()
@@ -303,11 +303,11 @@ def test_pages_are_rewritten_after_failed_sync() -> None:
     store = open_store(files)
     files.errors["sync"] = OSError(errno.EIO, "Input/output error")
     with pytest.raises(DiskFailed):
-        store.write([append(run(1))])
+        store.write([append(entry_batch(1))])
     after = files.after_kill()
-    assert stored(after).batches == [run(1)]
+    assert stored(after).batches == [entry_batch(1)]
 
-    assert stored(after.after_crash(nothing)).batches == [run(1)]
+    assert stored(after.after_crash(nothing)).batches == [entry_batch(1)]
 
 
 def test_failed_write_of_identity_stops_store() -> None:
@@ -318,7 +318,7 @@ def test_failed_write_of_identity_stops_store() -> None:
     with pytest.raises(DiskFailed, match="No space left on device"):
         store.adopt_cluster(CLUSTER)
     with pytest.raises(DiskFailed):
-        store.write([append(run(1))])
+        store.write([append(entry_batch(1))])
 
 
 def test_error_for_the_files_of_another_user_names_the_command_that_helps() -> None:
@@ -343,9 +343,9 @@ def test_invalid_write_does_not_reach_disk() -> None:
     """A bug in the caller must not damage the log: neither the write nor a later mark reaches the disk."""
     files = SimulatedFiles()
     store = open_store(files)
-    store.write([append(run(1))])
+    store.write([append(entry_batch(1))])
     with pytest.raises(AssertionError, match="does not follow"):
-        store.write([append(run(2), run(4))])
+        store.write([append(entry_batch(2), entry_batch(4))])
     store.close()
 
-    assert stored(files).batches == [run(1)]
+    assert stored(files).batches == [entry_batch(1)]

@@ -9,21 +9,21 @@ from coord.core.raft.ready import Persist
 from coord.core.raft.types import EntryBatch, HardState, Index, MemberId, Term
 from coord.server.storage.wal import MIN_ZEROS_BYTES, ZERO_AHEAD_BYTES, remove_segments
 from coord.testing.sim.servers.disk import PowerLost
-from tests.server.storage.building import append, found_in, open_wal, run, runs, truncate, vote, write_log
+from tests.server.storage.building import append, batches_of, entry_batch, found_in, open_wal, truncate, vote, write_log
 from tests.server.storage.simulated import SimulatedFiles, nothing
 
 
 def test_log_returns_written_entries() -> None:
     files = SimulatedFiles()
     persists = [
-        append(run(1, b"a")),
-        append(run(2, b"b" * 3000, count=7), run(9, b"")),
-        append(run(10, b"c")),
+        append(entry_batch(1, b"a")),
+        append(entry_batch(2, b"b" * 3000, count=7), entry_batch(9, b"")),
+        append(entry_batch(10, b"c")),
     ]
 
     write_log(files, *persists)
 
-    assert found_in(files).batches == runs(*persists)
+    assert found_in(files).batches == batches_of(*persists)
 
 
 def test_configuration_keeps_its_type() -> None:
@@ -33,9 +33,9 @@ def test_configuration_keeps_its_type() -> None:
     data = encode_configuration(Configuration(trio, learners=(MemberId(4),)))
     configuration = EntryBatch(Index(2), 1, Term(1), data, True)
 
-    write_log(files, append(run(1, b"a"), configuration))
+    write_log(files, append(entry_batch(1, b"a"), configuration))
 
-    assert found_in(files).batches == [run(1, b"a"), configuration]
+    assert found_in(files).batches == [entry_batch(1, b"a"), configuration]
 
 
 def test_write_is_durable_on_return() -> None:
@@ -43,9 +43,9 @@ def test_write_is_durable_on_return() -> None:
     files = SimulatedFiles()
     wal = open_wal(files)
 
-    wal.write([append(run(1, b"promised"))])
+    wal.write([append(entry_batch(1, b"promised"))])
 
-    assert found_in(files.after_crash(nothing)).batches == [run(1, b"promised")]
+    assert found_in(files.after_crash(nothing)).batches == [entry_batch(1, b"promised")]
 
 
 def test_several_persists_need_one_write_and_sync() -> None:
@@ -53,7 +53,7 @@ def test_several_persists_need_one_write_and_sync() -> None:
     wal = open_wal(files)
     before = files.operations
 
-    wal.write([vote(2, 1), append(run(1)), append(run(2)), truncate(2, run(2, b"y"))])
+    wal.write([vote(2, 1), append(entry_batch(1)), append(entry_batch(2)), truncate(2, entry_batch(2, b"y"))])
 
     assert files.operations - before == 2
 
@@ -61,7 +61,7 @@ def test_several_persists_need_one_write_and_sync() -> None:
 def test_last_hard_state_is_used() -> None:
     files = SimulatedFiles()
 
-    write_log(files, vote(1, 3), append(run(1)), vote(2, None), vote(3, 2), append(run(2)))
+    write_log(files, vote(1, 3), append(entry_batch(1)), vote(2, None), vote(3, 2), append(entry_batch(2)))
 
     assert found_in(files).hard_state == HardState(Term(3), MemberId(2))
 
@@ -71,9 +71,9 @@ def test_own_values_outlive_the_segment_that_they_were_written_to() -> None:
     files = SimulatedFiles()
     wal = open_wal(files, segment_bytes=1024)
     wal.write([Persist(1, None, None, [], values={b"a/1": b"x", b"a/2": b"y", b"b": b"z"})])
-    wal.write([Persist(2, None, None, [run(1)], values={b"a/": b""})])
+    wal.write([Persist(2, None, None, [entry_batch(1)], values={b"a/": b""})])
     for index in range(2, 9):
-        wal.write([append(run(index))])
+        wal.write([append(entry_batch(index))])
 
     remove_segments(files, wal.release(Index(8)))
 
@@ -92,48 +92,59 @@ def test_hard_state_without_vote_is_kept() -> None:
 def test_truncation_removes_later_entries() -> None:
     files = SimulatedFiles()
 
-    write_log(files, append(run(1, count=3), run(4, count=2), run(6)), truncate(4, run(4, b"new", term=2)))
+    write_log(
+        files,
+        append(entry_batch(1, count=3), entry_batch(4, count=2), entry_batch(6)),
+        truncate(4, entry_batch(4, b"new", term=2)),
+    )
 
-    assert found_in(files).batches == [run(1, count=3), run(4, b"new", term=2)]
+    assert found_in(files).batches == [entry_batch(1, count=3), entry_batch(4, b"new", term=2)]
 
 
 def test_truncations_in_one_batch_are_in_order() -> None:
     files = SimulatedFiles()
     wal = open_wal(files)
 
-    wal.write([append(run(1), run(2)), truncate(1, run(1, b"y")), append(run(2, b"z")), truncate(2)])
+    wal.write(
+        [
+            append(entry_batch(1), entry_batch(2)),
+            truncate(1, entry_batch(1, b"y")),
+            append(entry_batch(2, b"z")),
+            truncate(2),
+        ]
+    )
 
-    assert found_in(files).batches == [run(1, b"y")]
+    assert found_in(files).batches == [entry_batch(1, b"y")]
 
 
 def test_log_can_be_emptied_and_refilled() -> None:
     files = SimulatedFiles()
 
-    write_log(files, append(run(1), run(2)), truncate(1), append(run(1, b"again", term=3)))
+    write_log(files, append(entry_batch(1), entry_batch(2)), truncate(1), append(entry_batch(1, b"again", term=3)))
 
-    assert found_in(files).batches == [run(1, b"again", term=3)]
+    assert found_in(files).batches == [entry_batch(1, b"again", term=3)]
 
 
 def test_log_continues_after_reopening() -> None:
     files = SimulatedFiles()
-    write_log(files, append(run(1)), vote(4, 1))
+    write_log(files, append(entry_batch(1)), vote(4, 1))
 
-    write_log(files, append(run(2)), truncate(2, run(2, b"other")))
+    write_log(files, append(entry_batch(2)), truncate(2, entry_batch(2, b"other")))
 
     found = found_in(files)
-    assert found.batches == [run(1), run(2, b"other")]
+    assert found.batches == [entry_batch(1), entry_batch(2, b"other")]
     assert found.hard_state == HardState(Term(4), MemberId(1))
 
 
 def test_full_segment_is_followed_by_new_one() -> None:
     files = SimulatedFiles()
-    persists = [append(run(index, bytes([index]) * 1500)) for index in range(1, 40)]
+    persists = [append(entry_batch(index, bytes([index]) * 1500)) for index in range(1, 40)]
 
     write_log(files, *persists, segment_bytes=8192)
 
     assert [name for name in files.names() if files.size(name) == 8192] == files.names()
     assert len(files.names()) == 11  # four batches of four sectors each
-    assert found_in(files).batches == runs(*persists)
+    assert found_in(files).batches == batches_of(*persists)
 
 
 def test_new_segment_is_durable_on_return() -> None:
@@ -141,37 +152,41 @@ def test_new_segment_is_durable_on_return() -> None:
     files = SimulatedFiles()
     wal = open_wal(files, segment_bytes=4096)
     for index in range(1, 10):
-        wal.write([append(run(index, b"x" * 3000))])
+        wal.write([append(entry_batch(index, b"x" * 3000))])
 
         assert len(found_in(files.after_crash(nothing)).batches) == index
 
 
 def test_large_entry_batch_gets_large_segment() -> None:
     files = SimulatedFiles()
-    persists = [append(run(1)), append(run(2, b"L" * 50_000)), append(run(3))]
+    persists = [append(entry_batch(1)), append(entry_batch(2, b"L" * 50_000)), append(entry_batch(3))]
 
     write_log(files, *persists, segment_bytes=4096)
 
     assert sorted(map(files.size, files.names())) == [4096, 4096, 50_688]
-    assert found_in(files).batches == runs(*persists)
+    assert found_in(files).batches == batches_of(*persists)
 
 
 def test_members_with_same_log_have_same_hash() -> None:
     """Only entry batches affect the chain, not batches, segments, votes and truncations."""
     one = SimulatedFiles()
-    write_log(one, append(run(1), run(2)), append(run(3, b"end", term=2)))
+    write_log(one, append(entry_batch(1), entry_batch(2)), append(entry_batch(3, b"end", term=2)))
     other = SimulatedFiles()
-    write_log(other, vote(1, 1), append(run(1)), append(run(2, b"lost"), run(3)), segment_bytes=1024)
-    write_log(other, vote(2, 2), truncate(2, run(2)), append(run(3, b"end", term=2)), segment_bytes=1024)
+    write_log(
+        other, vote(1, 1), append(entry_batch(1)), append(entry_batch(2, b"lost"), entry_batch(3)), segment_bytes=1024
+    )
+    write_log(
+        other, vote(2, 2), truncate(2, entry_batch(2)), append(entry_batch(3, b"end", term=2)), segment_bytes=1024
+    )
 
     assert found_in(one).hashes.log_hash == found_in(other).hashes.log_hash
 
 
 def test_log_hash_depends_on_every_field() -> None:
     hashes = set()
-    for last in (run(2), run(2, b"y"), run(2, term=2), run(2, count=2)):
+    for last in (entry_batch(2), entry_batch(2, b"y"), entry_batch(2, term=2), entry_batch(2, count=2)):
         files = SimulatedFiles()
-        write_log(files, append(run(1)), append(last))
+        write_log(files, append(entry_batch(1)), append(last))
         hashes.add(found_in(files).hashes.log_hash)
 
     assert len(hashes) == 4
@@ -181,10 +196,10 @@ def test_new_segment_of_killed_process_is_durable() -> None:
     """The process was killed before the segment's name and its first batch were on disk."""
     files = SimulatedFiles()
     wal = open_wal(files, segment_bytes=4096)
-    wal.write([append(run(1, b"x" * 3000))])
+    wal.write([append(entry_batch(1, b"x" * 3000))])
     files.crash_at = files.operations + 2  # created and written, but not synced
     with pytest.raises(PowerLost):
-        wal.write([append(run(2, b"x" * 3000))])
+        wal.write([append(entry_batch(2, b"x" * 3000))])
     files = files.after_kill()
     open_wal(files, segment_bytes=4096)
 
@@ -206,11 +221,11 @@ class RecordingFiles(SimulatedFiles):
 def test_zeros_are_written_ahead_in_pieces_that_suit_the_batch(size: int) -> None:
     files = RecordingFiles()
     wal = open_wal(files, 4 * ZERO_AHEAD_BYTES)
-    wal.write([append(run(1, bytes(ZERO_AHEAD_BYTES - 100)))])  # ends with the first zeros
+    wal.write([append(entry_batch(1, bytes(ZERO_AHEAD_BYTES - 100)))])  # ends with the first zeros
 
     files.writes.clear()
 
-    wal.write([append(run(2, bytes(size)))])
+    wal.write([append(entry_batch(2, bytes(size)))])
 
     writes = files.writes
     batch, *zeros = [length for _, length in writes]

@@ -17,7 +17,7 @@ HELLO = LinkHello(SUPPORTED_VERSIONS, 0, MemberId(1), MemberId(2), 1, 5, Index(0
 SILENCE = 0.05  # seconds; data that is not held back arrives much faster
 
 
-class Stage:
+class ThreeMembers:
     """Three members, of which only 2 listens. Connections that it accepts are put into `accepted`."""
 
     def __init__(self, network: Network, accepted: trio.MemoryReceiveChannel[trio.SocketStream]) -> None:
@@ -40,7 +40,7 @@ class Stage:
 
 
 @asynccontextmanager
-async def stage() -> AsyncIterator[Stage]:
+async def stage() -> AsyncIterator[ThreeMembers]:
     accept, accepted = trio.open_memory_channel[trio.SocketStream](10)
 
     async def take(stream: trio.SocketStream) -> None:
@@ -54,7 +54,7 @@ async def stage() -> AsyncIterator[Stage]:
         with trio.fail_after(TEST_TIMEOUT):
             # The other ports are unused.
             async with open_network({1: 1, 2: listener.socket.getsockname()[1], 3: 3}) as network:
-                stage = Stage(network, accepted)
+                stage = ThreeMembers(network, accepted)
                 with stage.sockets:
                     yield stage
         nursery.cancel_scope.cancel()

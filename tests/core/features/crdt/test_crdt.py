@@ -38,12 +38,12 @@ from coord_protocol.requests import (
 )
 from tests.core.crdt_subtrees import (
     ADD_ONE,
-    agreed,
     crdt_world,
     joined,
     names,
     partition_member,
     read,
+    read_merged_values,
     reconnected,
     write,
 )
@@ -72,7 +72,7 @@ def test_servers_without_a_quorum_accept_writes() -> None:
     assert write(alone, b"-2") == Code.OK
     assert (read(alone), read(other)) == (b"3", b"7")
     reconnected(world)
-    assert agreed(world) == {b"10"}
+    assert read_merged_values(world) == {b"10"}
 
 
 @pytest.mark.ci
@@ -84,7 +84,7 @@ def test_members_agree_within_three_exchanges_after_a_partition() -> None:
     world.partitioned.clear()
     world.pass_time(3 * INTERVAL)
 
-    assert agreed(world) == {b"12"}
+    assert read_merged_values(world) == {b"12"}
 
 
 @pytest.mark.ci
@@ -103,7 +103,7 @@ def test_members_without_a_leader_exchange_their_writes() -> None:
     world.pass_time(0.5)
     assert [read(client) for client in clients.values()] == [b"2", b"2"]
     reconnected(world)
-    assert agreed(world) == {b"2"}
+    assert read_merged_values(world) == {b"2"}
 
 
 @pytest.mark.ci
@@ -117,7 +117,7 @@ def test_addition_that_is_sent_again_counts_once() -> None:
     assert other.call(OpCode.CRDT, again, CrdtResponse).data == b"5"
     assert other.call(OpCode.CRDT, CrdtRequest("/m", b"+1", b"client 2", 1, 1, None), CrdtResponse).data == b"6"
     reconnected(world)
-    assert agreed(world) == {b"6"}
+    assert read_merged_values(world) == {b"6"}
 
 
 def test_member_that_is_removed_hands_over_its_writes() -> None:
@@ -135,7 +135,7 @@ def test_member_that_is_removed_hands_over_its_writes() -> None:
     assert client.is_closed
     del world.replicas[MemberId(leaving)]
     assert world.leader.raft.configuration.members == tuple(member for member in (1, 2, 3) if member != leaving)
-    assert agreed(world) == {b"%d" % answered}
+    assert read_merged_values(world) == {b"%d" % answered}
 
 
 @pytest.mark.ci
@@ -154,7 +154,7 @@ def test_reconfig_removes_a_member_only_after_it_has_handed_over_its_writes(seco
         reconnected(world)
 
     del world.replicas[MemberId(3)]
-    assert agreed(world) == {b"1"}
+    assert read_merged_values(world) == {b"1"}
 
 
 def test_delta_of_another_type_is_not_shown() -> None:
@@ -200,7 +200,7 @@ def test_maximum_and_set() -> None:
     assert write(alone, b"7") == write(other, b"12") == write(alone, b"3") == Code.OK
     assert (read(alone), read(other)) == (b"7", b"12")
     reconnected(world)
-    assert agreed(world) == {b"12"}
+    assert read_merged_values(world) == {b"12"}
 
     world = crdt_world("set")
     alone, other = partition_member(world)
@@ -289,7 +289,7 @@ def test_size_does_not_depend_on_the_number_of_writes(writes: int) -> None:
         sizes.append(len(make.merge(store.unmerged[store.own].delta)))
     assert sizes[1] <= sizes[0] + 8
     reconnected(world)
-    assert agreed(world) == {b"%d" % (10 + writes)}
+    assert read_merged_values(world) == {b"%d" % (10 + writes)}
 
 
 @pytest.mark.ci
@@ -312,7 +312,7 @@ def test_policy_ends_only_after_the_subtree_was_closed() -> None:
     assert other.ask(OpCode.DELETE, DeleteRequest(policy, -1))[0] == Code.NOT_EMPTY
     assert write(alone, b"+3") == Code.OK
     reconnected(world)
-    assert agreed(world) == {b"15"}
+    assert read_merged_values(world) == {b"15"}
 
     assert other.ask(OpCode.DELETE, DeleteRequest(policy, -1))[0] == Code.OK
     assert write(other, b"an ordinary znode") == Code.OK

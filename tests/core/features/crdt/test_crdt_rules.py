@@ -35,8 +35,17 @@ from coord_protocol.requests import (
     OpCode,
     SetDataRequest,
 )
-from tests.core.crdt.building import world_of
-from tests.core.crdt_subtrees import agreed, crdt_world, joined, names, partition_member, read, reconnected, write
+from tests.core.crdt_subtrees import (
+    crdt_world,
+    joined,
+    names,
+    partition_member,
+    read,
+    read_merged_values,
+    reconnected,
+    write,
+)
+from tests.core.features.crdt.building import world_of
 from tests.core.state import make
 from tests.core.world import Client, World
 
@@ -116,7 +125,7 @@ def test_hand_over_does_not_count_after_the_subtree_was_opened_again() -> None:
 
     reconnected(world)
     assert delete_policy(other) == Code.OK
-    assert agreed(world) == {b"5"}
+    assert read_merged_values(world) == {b"5"}
 
 
 def test_refused_multi_does_not_close_a_subtree() -> None:
@@ -159,7 +168,7 @@ def test_repeated_addition_is_shown_once_without_a_quorum() -> None:
     world.pass_time(0.5)
     assert [read(client) for client in clients] == [b"100"] * 2
     reconnected(world)
-    assert agreed(world) == {b"100"}
+    assert read_merged_values(world) == {b"100"}
 
 
 def test_addition_that_arrives_again_after_its_successor_counts_once() -> None:

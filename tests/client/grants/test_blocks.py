@@ -12,7 +12,7 @@ from coord_client import ClientClosed, LockLost, OperationTimeout
 from coord_client._runtime.timeouts import REPLY_TIMEOUT
 from coord_protocol.requests import OpCode
 from tests.client.backends import block, on_asyncio, on_both_backends
-from tests.client.grants import GRANTS
+from tests.client.grants.kinds import GRANTS
 from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.opening import client_of
 from tests.client.records import Total, add

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from coord.core.state.subtrees.crdt.delta import MAX_CLIENTS, Addition, Additions, Delta, DeltaId, MergedAdditions
 from coord.core.state.subtrees.crdt.entries import ENTRY_OF, Entry, Write
 from coord_protocol.policies import DataType
-from tests.core.crdt.building import world_of
+from tests.core.features.crdt.building import world_of
 from tests.core.state import make
 
 pytestmark = pytest.mark.ci

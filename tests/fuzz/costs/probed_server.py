@@ -84,7 +84,7 @@ class Session:
         return [self.delete(QUOTA_PATH + subtree + name) for name in (STATS, LIMITS, "")]
 
 
-class Scene:
+class ProbedServer:
     def __init__(self) -> None:
         self.world = World(sasl_users={"user": "password"})
         self.replica = self.world.leader

@@ -25,7 +25,7 @@ def answer_word(word: bytes) -> bytes:
     return {b"ruok": b"imok", b"dump": LONG_ANSWER, b"cons": b"cons"}.get(word, b"")
 
 
-class Stage:
+class ListeningHub:
     """A listening hub, and the inputs that it returned."""
 
     def __init__(self, limits: Limits, certificates: Certificates | None) -> None:
@@ -61,8 +61,8 @@ class Stage:
 
 
 @asynccontextmanager
-async def stage(certificates: Certificates | None = None, **limits: int) -> AsyncIterator[Stage]:
-    one = Stage(Limits(**limits), certificates)
+async def listening_hub(certificates: Certificates | None = None, **limits: int) -> AsyncIterator[ListeningHub]:
+    one = ListeningHub(Limits(**limits), certificates)
     try:
         yield one
     finally:

@@ -31,7 +31,7 @@ from coord_protocol.multi import encode_multi_request
 from coord_protocol.paths import parent_of
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
 from coord_protocol.requests import CreateMode, CreateRequest, OpCode
-from tests.core.history.reading import (
+from tests.core.state.history.reading import (
     FIRST,
     SMALL_MEMORY,
     User,

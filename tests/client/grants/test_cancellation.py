@@ -11,7 +11,7 @@ import trio.testing
 
 from coord_client import LockLost, sync
 from tests.client.backends import block, on_asyncio
-from tests.client.grants import GRANTS
+from tests.client.grants.kinds import GRANTS
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of
 from tests.waiting import wait_until

@@ -17,7 +17,16 @@ from coord_protocol.extensions import DROPPED_ACL, ChangesPage, ReadChangesReque
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.records import ACL
 from coord_protocol.requests import CreateMode, OpCode, SetDataRequest
-from tests.core.history.reading import FIRST, User, cluster_of, failing, files_of, small_world, stall, stored_bytes
+from tests.core.state.history.reading import (
+    FIRST,
+    User,
+    cluster_of,
+    failing,
+    files_of,
+    small_world,
+    stall,
+    stored_bytes,
+)
 from tests.core.world import World
 
 pytestmark = pytest.mark.ci

@@ -12,7 +12,7 @@ from coord_protocol.extensions import NameSessionRequest
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE, Permission
 from coord_protocol.requests import CreateRequest, DeleteRequest, OpCode
-from tests.core.history.reading import User, files_of, small_world
+from tests.core.state.history.reading import User, files_of, small_world
 from tests.core.world import World
 from tests.line_count import count_calls
 
