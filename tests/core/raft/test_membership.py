@@ -438,6 +438,18 @@ def test_removed_leader_steps_down_after_commit() -> None:
         assert not isinstance(raft.role, Candidate)
 
 
+def test_removed_leader_sends_its_last_entries_before_it_steps_down() -> None:
+    raft = established_leader(1, 2, 3)
+    index = raft.change_members(of(2, 3), 0.0)
+    decides(raft, index, TWO, THREE)
+    decides(raft, index + 1, TWO, THREE)
+    raft.propose(b"last", 1, 0.2)
+
+    raft.advance_time(0.2)
+
+    assert take_messages(raft) == ["2: append t1 1/3 [1/4] c3 r3", "3: append t1 1/3 [1/4] c3 r3", "2: timeout-now t1"]
+
+
 def test_removed_member_becomes_candidate_until_commit() -> None:
     """Ongaro's thesis, section 4.2.2: "a server that is not part of its own latest configuration should still start new
     elections".

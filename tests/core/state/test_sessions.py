@@ -145,6 +145,17 @@ def info_of(world: MachineWorld, lease: int) -> LeaseInfo:
     return world.machine.leases.table[lease].info(world.machine.clock_ms)
 
 
+def test_session_lives_at_its_deadline_while_another_session_expires(world: MachineWorld) -> None:
+    """Members look for expired sessions at different times, so they would diverge if looking ended this session."""
+    overdue = world.session(1000)
+    at_deadline = world.session(2000)
+
+    world.pass_time(2000 + grace_ms(2000))
+
+    assert overdue.session not in world.machine.leases.table
+    assert at_deadline.session in world.machine.leases.table
+
+
 def test_session_expires_after_its_deadline(world: MachineWorld) -> None:
     """A session never expires early. The first entry with a later clock ends it."""
     client = world.session(timeout_ms=2_000)

@@ -156,6 +156,21 @@ def test_memory_is_locked_and_keeps_files() -> None:
     assert names(files) == ["a"]
 
 
+@pytest.mark.needs_linux("fdatasync")
+def test_syncs_reach_the_operating_system(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    synced_inodes: list[int] = []
+    for call in ("fsync", "fdatasync"):
+        monkeypatch.setattr(os, call, lambda file: synced_inodes.append(os.fstat(file).st_ino))
+    files = RealFiles(str(tmp_path))
+    files.create("a", 1)
+
+    files.sync("a")
+    files.sync_directory()
+
+    files.close()
+    assert synced_inodes == [(tmp_path / "a").stat().st_ino, tmp_path.stat().st_ino]
+
+
 @pytest.mark.needs_linux("/proc")
 def test_lock_error_names_process(tmp_path: Path) -> None:
     first, second = RealFiles(str(tmp_path)), RealFiles(str(tmp_path))
