@@ -5,8 +5,8 @@ import signal
 import subprocess
 import sys
 import uuid
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 
 import trio
@@ -27,7 +27,7 @@ class Command:
         self._mark = mark
 
     async def until_printed(self, text: str) -> None:
-        with trio.fail_after(TEST_TIMEOUT):
+        with self._fail_after(TEST_TIMEOUT, f"it prints {text!r}"):
             while not any(text in line for line in self.printed):
                 assert self.process.poll() is None, "\n".join(["it has ended:", *self.printed])
                 await trio.sleep(0.02)
@@ -37,13 +37,20 @@ class Command:
         self.process.send_signal(signal.SIGINT)
         return await self.wait()
 
-    async def wait(self) -> int:
-        with trio.fail_after(TEST_TIMEOUT):
+    async def wait(self, seconds: float = TEST_TIMEOUT) -> int:
+        with self._fail_after(seconds, "it exits"):
             return await self.process.wait()
 
     def processes_left(self) -> list[int]:
         """Process ids of its descendants that still run."""
         return marked_processes(self._mark)
+
+    @contextmanager
+    def _fail_after(self, seconds: float, what: str) -> Iterator[None]:
+        """Limit the time of a block. The failure shows the command's output."""
+        with trio.move_on_after(seconds) as scope:
+            yield
+        assert not scope.cancelled_caught, "\n".join([f"not within {seconds:.0f} s: {what}", *self.printed])
 
 
 def marked_processes(mark: str) -> list[int]:

@@ -11,11 +11,14 @@ from coord.cli.demo.worker_pool import LEADER, SESSION_TIMEOUT
 from coord.testing.local.processes import STOP_TIMEOUT
 from tests.cli.processes import coord
 
+DEMO_TIMEOUT = 300.0  # seconds; on a busy machine, the demo takes more than a minute
+
 
 @pytest.mark.e2e
+@pytest.mark.timeout(2 * DEMO_TIMEOUT)
 async def test_demo_survives_a_deployment_and_three_leader_failures(tmp_path: Path) -> None:
     async with coord("demo", directory=tmp_path) as demo:
-        status = await demo.wait()
+        status = await demo.wait(DEMO_TIMEOUT)
 
         printed = "\n".join(demo.printed)
         assert status == 0, printed
