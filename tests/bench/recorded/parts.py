@@ -31,6 +31,7 @@ class Part:
 PARTS: Final = {
     "servers": Part("compare", "--etcd", 7, tuple(f"consensus-{place}" for place in PLACES)),
     "resources": Part("compare", "--etcd --suite resources --places loopback", 3.5, ("resources-loopback",)),
+    "leases": Part("lease_failover", "", 2.5),
     "growth": Part("growth", "--rounds 3", 12),
     "slow-disks": Part("slow_disks", "", 3.5),
     "features": Part("production", "--rounds 3", 1),
