@@ -2,8 +2,8 @@
 
 A client must not probe for extensions, because ZooKeeper closes the connection after an unknown opcode. Instead, they
 are negotiated in the handshake: the client sends `protocol_version` = EXTENSIONS_VERSION. ZooKeeper ignores this field
-and answers 0. coord answers EXTENSIONS_VERSION to such a client, and 0 to a client that sent 0. Users and plain clients
-can also read the list of extensions from the read-only znode EXTENSIONS_PATH.
+and answers 0. coord answers with the lower of both sides' versions, and with 0 to a client that sent 0. Users and plain
+clients can also read the list of extensions from the read-only znode EXTENSIONS_PATH.
 
     1001 status            StatusRequest            StatusResponse
     1010 acquireLease      AcquireLeaseRequest      LeaseResponse
@@ -69,7 +69,10 @@ from coord_protocol.records import (
 )
 from coord_protocol.requests import OpCode
 
+FIRST_EXTENSIONS_VERSION: Final = 1000
+"""The version of the first release. Lower numbers belong to other protocols, such as that of ClickHouse Keeper."""
 EXTENSIONS_VERSION: Final = 1000
+"""The newest version that this release speaks. A release that adds an opcode or a value of an enum increases it."""
 STATUS_ONLY_VERSION: Final = -EXTENSIONS_VERSION
 """`protocol_version` of a handshake that asks for no session. Such a connection serves only logins and the status."""
 FIRST_EXTENSION: Final = 1000
@@ -786,6 +789,11 @@ class ExtensionFailure(Record):
 
     text: ustring
     leader_hint: ustring
+
+
+def negotiate_extensions(announced: int) -> int:
+    """Return the newest version that this release shares with the other side of a connection; 0 for no extensions."""
+    return min(announced, EXTENSIONS_VERSION) if announced >= FIRST_EXTENSIONS_VERSION else 0
 
 
 def extensions_document() -> bytes:

@@ -50,8 +50,8 @@ class Caller(msgspec.Struct, gc=False):
     logins: set[Identity] = msgspec.field(default_factory=set)
     """The client's identities in the schemes `digest` and `sasl`, including those that the log has not applied yet."""
 
-    has_extensions: bool = False
-    """Whether the client is coord's SDK, which understands coord's own error codes and their texts."""
+    extensions_version: int = 0
+    """Version of coord's extensions that the handshake has negotiated; 0 for a ZooKeeper client."""
 
     is_status_only: bool = False
     """Whether the client has asked for no session. It may only log in, and read the status."""
@@ -68,6 +68,11 @@ class Caller(msgspec.Struct, gc=False):
         """Return whether the boundaries of the applications let the client use a path: see `may_reach`."""
         has_boundaries = self.application or APPS_PATH in znodes
         return not has_boundaries or self.is_operator or may_reach(znodes, self.application, path, writes=writes)
+
+    @property
+    def has_extensions(self) -> bool:
+        """Whether the client has negotiated coord's extensions."""
+        return self.extensions_version > 0
 
 
 class Request(msgspec.Struct, frozen=True):

@@ -58,9 +58,9 @@ def test_connect_request_contains_known_session() -> None:
     assert connection.take_bytes() == b""
 
 
-@pytest.mark.parametrize(("version", "extensions"), [(0, 0), (12, 0), (1000, 1000), (1001, 1001)])
+@pytest.mark.parametrize(("version", "extensions"), [(0, 0), (12, 0), (1000, 1000), (9999, EXTENSIONS_VERSION)])
 def test_handshake_opens_connection_and_reports_extensions(version: int, extensions: int) -> None:
-    """ZooKeeper replies with version 0; a version lower than ours belongs to another protocol."""
+    """ZooKeeper replies with version 0; a version below 1000 belongs to another protocol."""
     connection = Connection(Hello(timeout=30.0), now=0.0)
 
     events = connection.receive(welcome(9000, version), now=0.5)
@@ -68,6 +68,16 @@ def test_handshake_opens_connection_and_reports_extensions(version: int, extensi
     assert events == [Connected(77, PASSWORD, 9.0, extensions)]
     assert is_open(connection)
     assert connection.timeout == 9.0
+
+
+def test_later_client_keeps_the_extensions_of_an_earlier_server(monkeypatch: pytest.MonkeyPatch) -> None:
+    for module in "coord_protocol.extensions", "coord_client._session.connection":
+        monkeypatch.setattr(f"{module}.EXTENSIONS_VERSION", EXTENSIONS_VERSION + 1)
+    connection = Connection(Hello(timeout=9.0), now=0.0)
+
+    events = connection.receive(welcome(9000, EXTENSIONS_VERSION), now=0.5)
+
+    assert events == [Connected(77, PASSWORD, 9.0, EXTENSIONS_VERSION)]
 
 
 def test_read_only_server_is_reported() -> None:

@@ -2,6 +2,7 @@
 
 import pytest
 
+from coord_protocol import extensions
 from coord_protocol.frames import frame
 from coord_protocol.requests import ConnectRequest, ConnectResponse
 from tests.core.world import World
@@ -28,10 +29,23 @@ def test_response_has_read_only_field_only_if_the_request_has_it(asked: bool | N
     assert greet(ConnectRequest(0, 0, 5000, 0, bytes(16), asked)).read_only is answered
 
 
-@pytest.mark.parametrize("version", [10, 12, 42, -1])
+@pytest.mark.parametrize("version", [10, 12, 42, 999, -1, -999])
 def test_unknown_protocol_version_is_answered_with_zookeepers(version: int) -> None:
     """ClickHouse's client uses such versions to request extensions from its own server."""
     assert greet(ConnectRequest(version, 0, 5000, 0, bytes(16), False)).protocol_version == 0
+
+
+@pytest.mark.parametrize("is_status_only", [False, True])
+@pytest.mark.parametrize(("client", "server", "agreed"), [(1001, 1000, 1000), (1000, 1001, 1000), (1002, 1001, 1001)])
+def test_lower_version_of_the_extensions_is_negotiated(
+    client: int, server: int, agreed: int, monkeypatch: pytest.MonkeyPatch, *, is_status_only: bool
+) -> None:
+    monkeypatch.setattr(extensions, "EXTENSIONS_VERSION", server)
+
+    response = greet(ConnectRequest(-client if is_status_only else client, 0, 5000, 0, bytes(16), False))
+
+    assert response.protocol_version == agreed
+    assert response.read_only is is_status_only
 
 
 @pytest.mark.parametrize("password", [None, b"", bytes(100)])

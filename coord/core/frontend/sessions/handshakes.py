@@ -34,7 +34,12 @@ from coord.core.state.sessions.leases import MAX_SESSIONS_BYTES, Lease, grace_ms
 from coord.core.state.znodes.acl import APPLICATION, MAX_ID_LENGTH, NO_IDENTITY, SUPER, Identity
 from coord.core.state.znodes.applications import admit
 from coord_protocol.errors import Code, MarshallingError
-from coord_protocol.extensions import EXTENSIONS_VERSION, STATUS_ONLY_VERSION, ConnectExtension, NameSessionRequest
+from coord_protocol.extensions import (
+    FIRST_EXTENSIONS_VERSION,
+    ConnectExtension,
+    NameSessionRequest,
+    negotiate_extensions,
+)
 from coord_protocol.frames import frame
 from coord_protocol.requests import ConnectRequest, ConnectResponse
 
@@ -100,15 +105,15 @@ class Handshakes:
         assert connection.phase is Phase.HANDSHAKE, "a connection has one handshake"
         try:
             request, end = ConnectRequest.decode_from(first_frame, 0)
-            if request.protocol_version == EXTENSIONS_VERSION and end < len(first_frame):
+            if request.protocol_version >= FIRST_EXTENSIONS_VERSION and end < len(first_frame):
                 connection.session_name = NameSessionRequest.decode(first_frame, end).name[: bodies.MAX_NAME_LENGTH]
         except MarshallingError:
             self._connections.close(connection)
             return None
 
         caller = connection.caller
-        caller.is_status_only = request.protocol_version == STATUS_ONLY_VERSION
-        caller.has_extensions = caller.is_status_only or request.protocol_version == EXTENSIONS_VERSION
+        caller.is_status_only = request.protocol_version <= -FIRST_EXTENSIONS_VERSION
+        caller.extensions_version = negotiate_extensions(abs(request.protocol_version))
         if not caller.is_status_only:
             del self._connections.without_handshake[connection.id]
         connection.phase = Phase.ATTACHING
@@ -311,9 +316,8 @@ class Handshakes:
         is_refused: bool = False,
         can_replace_session: bool = False,
     ) -> None:
-        has_extensions = connection.caller.has_extensions
         response = ConnectResponse(
-            protocol_version=EXTENSIONS_VERSION if has_extensions else 0,
+            protocol_version=connection.caller.extensions_version,
             timeout_ms=timeout_ms,
             session_id=session,
             password=password,
@@ -321,7 +325,7 @@ class Handshakes:
         )
         body = response.encode()
 
-        if has_extensions and connection.knows_read_only:
+        if connection.caller.has_extensions and connection.knows_read_only:
             cluster = 0 if self._machine.cluster is None else self._machine.cluster.id
             limit = self._config.limits.max_frame_bytes
             zxid = self._machine.applied_index
