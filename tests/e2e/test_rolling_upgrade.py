@@ -17,7 +17,7 @@ from coord.testing.local.ports import free_ports
 from coord_client import connect
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.e2e.load import loaded
-from tests.release import COMMIT
+from tests.release import COMMIT, client_program
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
 
@@ -45,7 +45,7 @@ def next_release(directory: Path) -> dict[str, str]:
 
 def unpacked(commit: str, directory: Path) -> dict[str, str]:
     """Unpack a commit, and return the environment in which `python -m coord` runs it."""
-    archive = git("archive", commit, "coord", "client")
+    archive = git("archive", commit, "coord", "client", "tests")
     assert archive.returncode == 0, f"this clone lacks the commit {commit}: run `git fetch --unshallow`"
     directory.mkdir()
     subprocess.run(
@@ -115,6 +115,24 @@ async def test_upgrade_from_last_release(tmp_path: Path) -> None:
     ]
     level = int(subprocess.run(command, env={**os.environ, **earlier}, capture_output=True, check=True).stdout)
     await upgrade_one_by_one(tmp_path / "data", earlier, {}, (level, LATEST_FEATURE_LEVEL))
+
+
+@pytest.mark.needs("git")
+@pytest.mark.slow
+@pytest.mark.parametrize("released", ["client", "server"])
+async def test_client_and_server_of_different_releases_work_together(released: str, tmp_path: Path) -> None:
+    environments = {side: {"PYTHONPATH": f"{ROOT}:{ROOT / 'client'}"} for side in ("client", "server")}
+    environments[released] = unpacked(COMMIT.read_text().strip(), tmp_path / "earlier")
+    ports = free_ports(2)
+    async with LocalCluster(tmp_path / "data", ports[:1], ports[1:]) as cluster:
+        cluster.environments = {1: environments["server"]}
+        await cluster.start()
+
+        command = [sys.executable, client_program.__file__, cluster.servers]
+        environment = os.environ | environments["client"]
+        done = await trio.run_process(command, env=environment, capture_stderr=True, check=False)
+
+    assert done.returncode == 0, done.stderr.decode()
 
 
 @pytest.mark.ci

@@ -1,7 +1,7 @@
 """What the last release has promised. A change that is incompatible with that release fails a test here.
 
-The folder `frozen` has a data directory, a backup, an export and the public names of the release, and its commit.
-`python -m tests.release` writes these files anew, and is run only for a release.
+The folder `frozen` has a data directory, a backup, an export, the public names, the record layouts and the commit of
+the release. `python -m tests.release` writes these files anew, and is run only for a release.
 """
 
 from pathlib import Path
@@ -13,4 +13,5 @@ DATA: Final = FROZEN / "data.tar.xz"
 BACKUP: Final = FROZEN / "backup"
 EXPORT: Final = FROZEN / "export.json"
 NAMES: Final = FROZEN / "names.txt"
+LAYOUTS: Final = FROZEN / "layouts.txt"
 COMMIT: Final = FROZEN / "commit.txt"

@@ -12,7 +12,8 @@ import trio
 from coord.admin import Admin
 from coord.testing.local.cluster import running
 from coord_client import connect
-from tests.release import BACKUP, COMMIT, DATA, EXPORT, FROZEN, NAMES, sample
+from tests.release import BACKUP, COMMIT, DATA, EXPORT, FROZEN, LAYOUTS, NAMES, sample
+from tests.release.layouts import layouts
 from tests.release.names import public_names
 
 
@@ -49,6 +50,7 @@ def main() -> None:
     with TemporaryDirectory() as directory:
         trio.run(freeze_data, Path(directory))
     NAMES.write_text("".join(f"{line}\n" for line in public_names()))
+    LAYOUTS.write_text("".join(f"{line}\n" for line in layouts()))
     COMMIT.write_text(git("rev-parse", "HEAD"))
 
 

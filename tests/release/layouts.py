@@ -1,0 +1,134 @@
+"""The layouts of all records, as lines. Each line of a release must also be a line of the next release.
+
+    client SetDataRequest(path: pathname, data: buffer, version: int32)
+    client OpCode.SET_DATA = 5
+
+A record without keys is one line, so a new field changes that line. A new record, a new value of an enum, and a new
+optional key of the status only add a line.
+"""
+
+import pkgutil
+from collections.abc import Iterator
+from dataclasses import is_dataclass
+from enum import Enum
+from importlib import import_module
+from struct import Struct
+from types import ModuleType
+from typing import Any, get_args, get_origin
+
+import msgspec
+from msgspec import inspect
+
+import coord.core
+import coord_protocol
+from coord.core import status
+from coord_protocol import frames, jute, multi, numbering, records, requests
+from coord_protocol.extensions import OptionalDataType
+
+_WIRE_TYPES: dict[object, str] = {
+    jute.boolean: "boolean",
+    jute.int32: "int32",
+    jute.int64: "int64",
+    jute.ustring: "ustring",
+    jute.pathname: "pathname",
+    jute.buffer: "buffer",
+    records.StatField: "Stat",
+    records.AclsField: "list[ACL]",
+    records.RequestAclsField: "list[ACL]",
+    requests.OptionalFlag: "optional boolean",
+    OptionalDataType: "optional DataType",
+}
+
+
+def layouts() -> list[str]:
+    """Return the lines for this commit."""
+    lines = {f"client {line}" for line in _client_protocol()}
+    lines |= {f"status {line}" for line in _status_document()}
+    lines |= {f"member {line}" for line in _member_formats()}
+    return sorted(lines)
+
+
+def _classes(package: ModuleType) -> Iterator[type]:
+    """Yield the classes that the modules of a package define."""
+    for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}."):
+        for value in vars(import_module(module.name)).values():
+            if isinstance(value, type) and value.__module__ == module.name:
+                yield value
+
+
+def _client_protocol() -> Iterator[str]:
+    for kind in _classes(coord_protocol):
+        if issubclass(kind, jute.Record):
+            fields = [f"{name}: {_jute_type(hint)}" for name, hint in kind.wire_fields.items()]
+            yield f"{kind.__name__}({', '.join(fields)})"
+        elif issubclass(kind, Enum):
+            yield from _values(kind)
+
+    # These records and headers have hand-written codecs.
+    for record in records.Stat, records.ACL, numbering.WriteNumber:
+        yield f"{record.__name__}({', '.join(record._fields)})"
+    for module in frames, multi, numbering, records:
+        yield from (f"{name} = {value.format}" for name, value in vars(module).items() if isinstance(value, Struct))
+
+
+def _jute_type(hint: Any) -> str:
+    if get_origin(hint) is list:
+        return f"list[{_jute_type(get_args(hint)[0])}]"
+    return hint.__name__ if isinstance(hint, type) else _WIRE_TYPES[hint]
+
+
+def _values(kind: type[Enum]) -> list[str]:
+    return [f"{kind.__name__}.{name} = {member.value!r}" for name, member in kind.__members__.items()]
+
+
+def _status_document() -> Iterator[str]:
+    for kind in vars(status).values():
+        if isinstance(kind, type) and issubclass(kind, Enum):
+            yield from _values(kind)
+        elif is_dataclass(kind):
+            record = inspect.type_info(kind)
+            assert isinstance(record, inspect.DataclassType)
+            name = record.cls.__name__
+            required = sorted(field.name for field in record.fields if field.required)
+            yield f"{name} requires ({', '.join(required)})"
+            yield from (f"{name}.{field.name}: {_msgspec_type(field.type)}" for field in record.fields)
+
+
+def _member_formats() -> Iterator[str]:
+    """Yield the commands of the log, the messages between members, and the records in snapshots and history files."""
+    for kind in _classes(coord.core):
+        if issubclass(kind, msgspec.Struct) and kind.__struct_config__.array_like:
+            record = inspect.type_info(kind)
+            assert isinstance(record, inspect.StructType)
+            tag = "" if record.tag is None else f" tag {record.tag}"
+            yield f"{kind.__name__}({_msgspec_fields(record.fields)}){tag}"
+
+
+def _msgspec_fields(fields: tuple[inspect.Field, ...]) -> str:
+    return ", ".join(f"{field.name}: {_msgspec_type(field.type)}" for field in fields)
+
+
+def _msgspec_type(kind: inspect.Type) -> str:
+    """Describe a type with its limits, because a member refuses values outside of them."""
+    parts: list[str] = []
+    match kind:
+        case inspect.EnumType() if "UNKNOWN" not in kind.cls.__members__:  # the decoder refuses a new value
+            parts = _values(kind.cls)
+        case inspect.StructType() | inspect.DataclassType() | inspect.EnumType() | inspect.CustomType():
+            return kind.cls.__name__
+        case inspect.NamedTupleType():
+            parts = [_msgspec_fields(kind.fields)]
+        case inspect.UnionType():
+            return " | ".join(sorted(map(_msgspec_type, kind.types)))
+        case inspect.TupleType():
+            parts = [_msgspec_type(item) for item in kind.item_types]
+        case inspect.CollectionType():
+            parts = [_msgspec_type(kind.item_type)]
+        case inspect.DictType():
+            parts = [_msgspec_type(kind.key_type), _msgspec_type(kind.value_type)]
+    for limit in "ge", "gt", "le", "lt", "min_length", "max_length", "pattern", "values":
+        value = getattr(kind, limit, None)
+        if value is not None:
+            parts.append(f"{limit}={value}")
+    name = type(kind).__name__.removesuffix("Type").lower()
+    return f"{name}[{', '.join(parts)}]" if parts else name
