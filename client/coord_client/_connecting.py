@@ -94,7 +94,8 @@ def connect(
       application can start while the servers are down. Operations then wait as they do after a lost connection, and
       `Client.config` begins with its default.
     - `read_only`: also use a server that has no quorum. That server's data may be stale, and it accepts only writes
-      to CRDT subtrees. Other writes raise `NotReadOnly`.
+      to CRDT subtrees. Other writes raise `NotReadOnly`. The client prefers a server with a quorum. If there is none,
+      it gives up its session: within seconds if the session owns nothing, and otherwise after the session timeout.
     - `prefer_near`: move the session to the nearest of `hosts`, and back to it after an outage. A move loses no request
       and no lock, but counts as a reconnect. With False, the client stays at a server until that server fails.
     - `drift`: safety margin for clocks that run at different speeds; 0.05 by default. The client relies on the session

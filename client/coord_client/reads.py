@@ -3,7 +3,8 @@
     answer = await client.reads("linearizable").get("/config")
     answer.value.data, answer.zxid, answer.age_ms, answer.server
 
-"session"       the default of all reads: the client sees its own writes, and never an older state than before
+"session"       the default of all reads: the client sees its own writes, and never an older state than before,
+                except at a server without a quorum
 "any"           the state that the server has. With `read_only=True` in `connect`, the server needs no quorum
 "linearizable"  everything that was committed before the call; no answer without a quorum. CRDT znodes may lack writes
                 that other servers have accepted (`coord_client.crdt`)

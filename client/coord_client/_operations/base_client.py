@@ -565,7 +565,8 @@ class BaseClient:
 
         These reads require a coord server. The consistency levels are:
 
-        - "session": the client sees its own writes, and never an older state than before. Plain reads do the same.
+        - "session": the client sees its own writes, and never an older state than before, except at a server
+          without a quorum. Plain reads do the same.
         - "any": the state that the server has. With `connect(read_only=True)`, the server needs no quorum.
         - "linearizable": everything that was committed before the call.
         - "leader": linearizable, and only the leader answers. The client moves its connection to the leader.

@@ -73,20 +73,22 @@ class Availability:
         found: Endpoint | None = None
         give_up_at = inf
         heard_at = -inf
+        pause = FIRST_PAUSE
 
         async def ask(endpoint: Endpoint) -> None:
             nonlocal found, give_up_at, heard_at
             session_id = session.session_id
             if session.has_extensions:
                 answer = await probe(endpoint, session.options, session_id, session.lifetime.password)
-            else:  # ZooKeeper would try to resume the session
+            else:  # the last server was a ZooKeeper, which would try to resume the session
                 answer = await probe(endpoint, session.options)
             if answer is None or found is not None or session.session_id != session_id:
                 return
 
             # Time in which the client was cut off or paused says nothing about the quorum.
             now = anyio.current_time()
-            if not self._is_stalled() or now > heard_at + pause + STALLED_AFTER:
+            has_missed_a_round = now > heard_at + pause + STALLED_AFTER
+            if not self._is_stalled() or has_missed_a_round:
                 give_up_at = now + GIVE_UP_AFTER
             heard_at = now
 
@@ -97,7 +99,6 @@ class Availability:
                 session.give_up(endpoint, answer.handshake)
                 tasks.cancel_scope.cancel()
 
-        pause = FIRST_PAUSE
         async with anyio.create_task_group() as tasks:
             while self._should_search():
                 for endpoint in await session.connector.list_endpoints():

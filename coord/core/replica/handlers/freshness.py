@@ -52,7 +52,8 @@ class FreshnessRequests(Subsystem):
             encode = partial(self._encode_leader_reply, asked.max_age_ms)
 
         # A leader needs the round too: it may be deposed without knowing it, or be too new to know the commit index.
-        if asked.check not in (ConsistencyCheck.LINEARIZABLE, ConsistencyCheck.LEADER):
+        needs_quorum_round = asked.check in (ConsistencyCheck.LINEARIZABLE, ConsistencyCheck.LEADER)
+        if not needs_quorum_round:
             reply.answer(encode)
         elif request.caller.has_session:
             reply.answer_when_current(encode)
