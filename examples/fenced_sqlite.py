@@ -1,6 +1,6 @@
 """Why a lock needs a fencing token: a leader is suspended between its read and its write, while another one takes over.
 
-    python examples/fenced_sqlite.py --servers 127.0.0.1:2181
+    python examples/fenced_sqlite.py
 
 Two tellers each pay 10 into an account that holds 100. To do so, a teller becomes the leader, reads the balance, adds
 10 and writes the result. The first teller is suspended between its read and its write for longer than its session
@@ -46,7 +46,9 @@ def write_balance(database: str, amount: int, token: int | None) -> None:
         cursor.execute("UPDATE accounts SET balance = ?", (amount,))
 
 
-async def pay_in(name: str, servers: str, database: str, path: str, *, is_fenced: bool, should_suspend: bool) -> None:
+async def pay_in(
+    name: str, servers: str | None, database: str, path: str, *, is_fenced: bool, should_suspend: bool
+) -> None:
     """Pay in as one teller. With `should_suspend`, suspend this process between the first read and its write."""
     while True:
         try:
@@ -75,13 +77,15 @@ def create_account(database: str) -> None:
         connection.execute("INSERT INTO accounts VALUES (100)")
 
 
-def run_tellers(servers: str, directory: str, *, is_fenced: bool) -> int:
+def run_tellers(servers: str | None, directory: str, *, is_fenced: bool) -> int:
     """Run each teller in its own process. Return the final balance, which should be 120."""
     database = str(Path(directory) / f"bank-{is_fenced}.db")
     create_account(database)
 
     path = f"/fenced-account/{os.urandom(8).hex()}"
-    command = [sys.executable, __file__, "--servers", servers, "--database", database, "--path", path]
+    command = [sys.executable, __file__, "--database", database, "--path", path]
+    if servers is not None:
+        command += ["--servers", servers]
     if is_fenced:
         command.append("--fenced")
 
@@ -95,7 +99,7 @@ def run_tellers(servers: str, directory: str, *, is_fenced: bool) -> int:
     return read_balance(database)
 
 
-def compare(servers: str) -> None:
+def compare(servers: str | None) -> None:
     """Run the tellers without the fencing token, and then with it."""
     with tempfile.TemporaryDirectory() as directory:
         for is_fenced in (False, True):
@@ -106,7 +110,7 @@ def compare(servers: str) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser()
-    parser.add_argument("--servers", default="127.0.0.1:2181", help="host:port,host:port")
+    parser.add_argument("--servers", help="host:port,host:port (default: COORD_SERVERS, COORD_PROFILE or localhost)")
     # `run_tellers` starts this program again with the following options.
     parser.add_argument("--teller", choices=["first", "second"], help=argparse.SUPPRESS)
     parser.add_argument("--database", help=argparse.SUPPRESS)

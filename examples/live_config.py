@@ -43,7 +43,7 @@ async def print_changes(config: ConfigCache[Settings]) -> None:
                 print("refused", state.refused.data, repr(state.refused.error), flush=True)
 
 
-async def main(servers: str, new_config: str | None) -> None:
+async def main(servers: str | None, new_config: str | None) -> None:
     async with connect(servers, wait=False) as client:
         if new_config is not None:
             await client.put(PATH, new_config.encode(), make_parents=True)
@@ -58,7 +58,7 @@ async def main(servers: str, new_config: str | None) -> None:
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser()
-    parser.add_argument("--servers", default="127.0.0.1:2181", help="host:port,host:port")
+    parser.add_argument("--servers", help="host:port,host:port (default: COORD_SERVERS, COORD_PROFILE or localhost)")
     parser.add_argument("--set", dest="new_config", metavar="JSON", help="write this configuration and exit")
     options = parser.parse_args()
     with suppress(KeyboardInterrupt):

@@ -40,7 +40,7 @@ def transfer(draft: Draft[Account], source: str, target: str, amount: int) -> in
     return deposit(draft, source, -amount)
 
 
-async def main(servers: str, action: str, name: str, amount: int, target: str) -> None:
+async def main(servers: str | None, action: str, name: str, amount: int, target: str) -> None:
     async with connect(servers) as client, client.replicated("/bank", Account) as accounts:
         try:
             if action == "deposit":
@@ -59,6 +59,6 @@ if __name__ == "__main__":
     parser.add_argument("account")
     parser.add_argument("amount", type=int)
     parser.add_argument("--to", default="savings", help="the account that receives a transfer")
-    parser.add_argument("--servers", default="127.0.0.1:2181", help="host:port,host:port")
+    parser.add_argument("--servers", help="host:port,host:port (default: COORD_SERVERS, COORD_PROFILE or localhost)")
     options = parser.parse_args()
     anyio.run(main, options.servers, options.action, options.account, options.amount, options.to)

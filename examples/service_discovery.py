@@ -38,7 +38,7 @@ class Greeter:
             raise ValueError(f"{self.port} is not a port")
 
 
-async def serve(servers: str, name: str) -> None:
+async def serve(servers: str | None, name: str) -> None:
     listener = await anyio.create_tcp_listener(local_host="127.0.0.1")
     port = listener.extra(SocketAttribute.local_port)
     record = Greeter("127.0.0.1", port)
@@ -82,7 +82,7 @@ async def call_any(greeters: Iterable[Greeter]) -> None:
                 return
 
 
-async def call(servers: str, name: str) -> None:
+async def call(servers: str | None, name: str) -> None:
     async with connect(servers, name=name) as client, client.replicated(GREETERS, Greeter) as greeters:
         while True:
             print(len(greeters), "servers", flush=True)  # reads come from a local cache, which follows each change
@@ -93,7 +93,7 @@ async def call(servers: str, name: str) -> None:
 if __name__ == "__main__":
     parser = argparse.ArgumentParser()
     parser.add_argument("role", choices=["serve", "call"])
-    parser.add_argument("--servers", default="127.0.0.1:2181", help="host:port,host:port")
+    parser.add_argument("--servers", help="host:port,host:port (default: COORD_SERVERS, COORD_PROFILE or localhost)")
     parser.add_argument("--name", default="a", help="name of this process")
     options = parser.parse_args()
     role = serve if options.role == "serve" else call

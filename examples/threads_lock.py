@@ -1,6 +1,6 @@
 """Threads that share one client and increment a number under a lock. Start it twice: the lock also spans processes.
 
-    python examples/threads_lock.py --servers 127.0.0.1:2181 --name w1
+    python examples/threads_lock.py --name w1
 
 While it holds the lock, a thread reads the number and writes the next one, in a transaction that is fenced by the lock.
 The transaction fails if the lock was lost in the meantime. The sleep stands for work that cannot be interrupted, and
@@ -35,7 +35,7 @@ def increment(client: Client, name: str) -> str:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--servers", default="127.0.0.1:2181", help="host:port,host:port")
+    parser.add_argument("--servers", help="host:port,host:port (default: COORD_SERVERS, COORD_PROFILE or localhost)")
     parser.add_argument("--name", default="w1")
     parser.add_argument("--threads", type=int, default=4)
     parser.add_argument("--increments", type=int, default=5, help="number of increments per thread")

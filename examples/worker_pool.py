@@ -54,7 +54,7 @@ async def report_progress(client: Client, leadership: Leadership) -> None:
         await leadership.sleep(1)
 
 
-async def main(servers: str, name: str, new_jobs: int, session_timeout: float) -> None:
+async def main(servers: str | None, name: str, new_jobs: int, session_timeout: float) -> None:
     async with (
         connect(
             servers,
@@ -79,7 +79,7 @@ async def main(servers: str, name: str, new_jobs: int, session_timeout: float) -
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser()
-    parser.add_argument("--servers", default="127.0.0.1:2181", help="host:port,host:port")
+    parser.add_argument("--servers", help="host:port,host:port (default: COORD_SERVERS, COORD_PROFILE or localhost)")
     parser.add_argument("--name", required=True, help="name under which `coord top` shows this worker")
     parser.add_argument("--jobs", type=int, default=0, help="number of jobs to add at the start")
     parser.add_argument("--timeout", type=float, default=4.0, help="seconds until a dead worker's job is free again")

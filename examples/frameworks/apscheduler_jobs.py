@@ -11,7 +11,6 @@ from apscheduler.schedulers.blocking import BlockingScheduler
 
 from coord_client.sync import Client, connect
 
-SERVERS = os.environ.get("COORD_SERVERS", "127.0.0.1:2181")
 INTERVAL = float(os.environ.get("INTERVAL", "60"))  # seconds
 
 
@@ -22,7 +21,7 @@ def send_digest(client: Client) -> None:
 
 
 if __name__ == "__main__":
-    with connect(SERVERS, name=f"scheduler {os.getpid()}") as client:
+    with connect(name=f"scheduler {os.getpid()}") as client:
         scheduler = BlockingScheduler(timezone="UTC")
         # With the same start date, all schedulers tick at the same time.
         scheduler.add_job(send_digest, "interval", [client], seconds=INTERVAL, start_date="2020-01-01")

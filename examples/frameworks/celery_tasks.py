@@ -18,7 +18,6 @@ from coord_client.sync import Client, Create, LockLost, WaitTimeout, connect
 
 app = Celery("reports")
 
-SERVERS = os.environ.get("COORD_SERVERS", "127.0.0.1:2181")
 
 # Both are keyed by process id, because a forked process must not use its parent's client or lock.
 _clients: dict[int, Client] = {}
@@ -31,7 +30,7 @@ def get_client() -> Client:
     lock = _connect_locks.setdefault(pid, threading.Lock())
     with lock:
         if pid not in _clients:
-            _clients[pid] = connect(SERVERS, name=f"celery {pid}")
+            _clients[pid] = connect(name=f"celery {pid}")
         return _clients[pid]
 
 

@@ -7,7 +7,6 @@
 """
 
 import asyncio
-import os
 import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
@@ -19,13 +18,11 @@ from fastapi.responses import JSONResponse
 from coord_client import Held, LockLost, WaitTimeout, connect, sync
 from coord_client.sync import Held as SyncHeld
 
-SERVERS = os.environ.get("COORD_SERVERS", "127.0.0.1:2181")
-
 
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[dict[str, object]]:
-    async with connect(SERVERS, name="web") as client:
-        with sync.connect(SERVERS, name="web, threads") as sync_client:
+    async with connect(name="web") as client:
+        with sync.connect(name="web, threads") as sync_client:
             yield {"client": client, "sync_client": sync_client}
 
 

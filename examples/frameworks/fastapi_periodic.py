@@ -15,7 +15,6 @@ from fastapi import FastAPI
 
 from coord_client import Client, connect
 
-SERVERS = os.environ.get("COORD_SERVERS", "127.0.0.1:2181")
 INTERVAL = float(os.environ.get("INTERVAL", "60"))  # seconds
 
 
@@ -31,7 +30,7 @@ async def clean_up_periodically(client: Client) -> None:
 
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
-    async with connect(SERVERS, name=f"web {os.getpid()}") as client, asyncio.TaskGroup() as tasks:
+    async with connect(name=f"web {os.getpid()}") as client, asyncio.TaskGroup() as tasks:
         task = tasks.create_task(clean_up_periodically(client))
         yield
         task.cancel()

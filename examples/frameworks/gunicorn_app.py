@@ -12,8 +12,6 @@ from wsgiref.types import StartResponse, WSGIEnvironment
 
 from coord_client.sync import Client, connect
 
-SERVERS = os.environ.get("COORD_SERVERS", "127.0.0.1:2181")
-
 # Both are keyed by process id, because a forked process must not use its parent's client or lock.
 _clients: dict[int, Client] = {}
 _connect_locks: dict[int, threading.Lock] = {}
@@ -25,7 +23,7 @@ def get_client() -> Client:
     lock = _connect_locks.setdefault(pid, threading.Lock())
     with lock:
         if pid not in _clients:
-            _clients[pid] = connect(SERVERS, name=f"gunicorn {pid}")
+            _clients[pid] = connect(name=f"gunicorn {pid}")
         return _clients[pid]
 
 
