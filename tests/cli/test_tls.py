@@ -194,7 +194,10 @@ def test_doctor_names_wrong_option(secured: Secured, tmp_path: Path) -> None:
     assert "the CA that signed it with --tls-ca" in diagnosis(shell, f"--tls-ca={stranger.pem}")
     assert "certificate required; give --tls-cert" in diagnosis(shell, ca)
     assert "unknown ca; give --tls-cert" in diagnosis(shell, ca, f"--tls-cert={stranger.issue('eve').both}")
-    assert "renew the certificate in --tls-cert" in diagnosis(shell, ca, f"--tls-cert={expired.both}")
+    assert "renew the certificate in --tls-cert (with `coord renew`" in diagnosis(
+        shell, ca, f"--tls-cert={expired.both}"
+    )
+    assert "`coord renew`" in shell.ask("ls", "/", "--timeout=1", ca, f"--tls-cert={expired.both}").stderr
     assert "add localhost to tls.cert" in diagnosis(Shell(shell.servers.replace("127.0.0.1", "localhost")), ca)
 
 
@@ -207,6 +210,7 @@ def test_doctor_warns_before_its_own_certificate_expires(secured: Secured, days:
     findings = {each["check"]: each for each in ended.document["findings"]}
     assert (findings["--tls-cert"]["verdict"], findings["--tls-ca"]["verdict"]) == (verdict, "ok")
     assert f" {days} days" in findings["--tls-cert"]["message"]
+    assert ("`coord renew`" in str(findings["--tls-cert"])) == (verdict == "warn")
 
 
 @pytest.mark.ci
@@ -214,7 +218,8 @@ def test_doctor_warns_before_its_own_certificate_expires(secured: Secured, days:
 def test_doctor_names_wrong_setting_of_server(coord_address: str, tmp_path: Path) -> None:
     with serving(tmp_path, days=3 / DAY) as expired:
         time.sleep(3)  # no server starts with an expired certificate
-        assert "renew the server's tls.cert" in diagnosis(expired.shell, *expired.options)
+        assert "renew the server's tls.cert (with `coord renew`" in diagnosis(expired.shell, *expired.options)
+        assert "`coord renew`" in expired.shell.ask("ls", "/", "--timeout=1", *expired.options).stderr
     assert "only plain text at this port; set tls.cert" in diagnosis(Shell(coord_address), *expired.options)
     assert diagnosis(expired.shell, *expired.options) == "", "a stopped server has no TLS problem"
 

@@ -128,7 +128,7 @@ def test_guide_renews_certificates_after_and_before_they_expire(tmp_path: Path) 
         coord renew --valid-for 1s
         sleep 2
         if coord serve --config coord-cluster/member-1/coord.toml 2> refusal; then false; fi
-        grep 'certificate has expired' refusal
+        grep 'certificate has expired.*coord renew' refusal
         {renew}
         start
         coord app add shop --timeout 60

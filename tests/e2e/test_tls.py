@@ -174,3 +174,4 @@ async def test_client_with_expired_certificate_is_refused(authority: Authority, 
     async with running(tmp_path, 1, tls_options(authority, authority.issue(LOOPBACK))) as cluster:
         await trio.to_thread.run_sync(come_late)
         assert "certificate has expired" in cluster.log_tail(1)
+        assert "`coord renew`" in cluster.log_tail(1)

@@ -10,6 +10,7 @@ new connection. By then the client knows how long an attempt takes, and waits lo
 from __future__ import annotations
 
 import logging
+import re
 from collections.abc import Awaitable, Callable
 from enum import Enum
 from functools import partial
@@ -57,6 +58,8 @@ because the client reaches another server sooner, even if the cluster must first
 _ATTEMPT_ERRORS: Final = (OSError, ValueError, ConnectionLost, anyio.EndOfStream, anyio.BrokenResourceError)
 """Errors after which the next server is tried. `OSError` includes `TimeoutError`."""
 
+_EXPIRED_CERTIFICATE: Final = re.compile("certificate (has )?expired")
+"""OpenSSL's words for an expired certificate of the server (with "has") or of this client."""
 _LOOK_UP: Final = ""
 """Stands in for an IP address as the key under which a failed name look-up is recorded."""
 
@@ -418,6 +421,8 @@ class Connector:
                 return _Failure(text, may_lack_quorum=is_handshake, may_require_tls=self._options.tls is None)
             case anyio.BrokenResourceError():
                 return _Failure(f"{step.value}the connection broke during the handshake")
+            case _ if _EXPIRED_CERTIFICATE.search(describe(error)):
+                return _Failure(f"{step.value}{describe(error)}; renew it (with `coord renew`, if coord created it)")
             case _:
                 return _Failure(f"{step.value}{describe(error)}")
 

@@ -189,7 +189,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A certificate ({{ $labels.setting }}) at {{ $labels.instance }} expires within 14 days"
-          description: Renew it; coord doctor names it. The server reloads the file without a restart.
+          description: Renew it (see coord renew); coord doctor names it. The server reloads the file without a restart.
           runbook_url: coord/docs/guides/troubleshooting.md#a-certificate-expires
 
       - alert: CoordCertificateInvalid
@@ -197,5 +197,5 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "A certificate in {{ $labels.setting }} of {{ $labels.instance }} has expired, or is not valid yet"
-          description: New connections fail, so restart no member. Renew the certificate, or correct the clock.
+          description: New connections fail, so restart no member. Renew the certificate (see coord renew), or correct the clock.
           runbook_url: coord/docs/guides/troubleshooting.md#a-certificate-expires

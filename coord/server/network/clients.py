@@ -25,6 +25,7 @@ from coord.server.network.sockets import CONNECTION_BYTES, ClientSocket, elapsed
 from coord.server.network.unread import UnreadOutput
 from coord.server.security.certificates import Certificates
 from coord.server.security.tls import FIRST_BYTE, TlsConnection
+from coord.server.security.validity import HOW_TO_RENEW
 
 log = logging.getLogger("coord.server")
 
@@ -241,7 +242,12 @@ class ClientSockets:
         """
         if now >= self.client_certificates.check_at:
             for client in self.client_certificates.run_check(now, MAX_CLOSED):
-                log.warning("disconnected the client at %s: its certificate %r expired", client.address, client.subject)
+                log.warning(
+                    "disconnected the client at %s: its certificate %r expired; renew it (%s)",
+                    client.address,
+                    client.subject,
+                    HOW_TO_RENEW,
+                )
                 self._post(Closed(client.id))
                 self.drop(client)
 

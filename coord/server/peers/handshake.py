@@ -108,7 +108,10 @@ class AuthFailure(Enum):
     VERSIONS = "no version of the protocol in common; upgrade the older member"
     REFUSED = "it refuses the handshake; see the log for its reason"
     MIXED = "only one of the two members uses TLS; give all members peer_tls.ca, cert and key, and restart them"
-    TLS = "TLS failed; give each member an unexpired peer_tls.cert, signed directly by a CA in each peer_tls.ca"
+    TLS = (
+        "TLS failed; give each member an unexpired peer_tls.cert (see `coord renew`), signed directly by a CA in each"
+        " peer_tls.ca"
+    )
 
 
 class PeerNotAuthenticated(LinkRefused):

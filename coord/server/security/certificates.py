@@ -10,7 +10,7 @@ from coord.server.configuration.settings import ConfigError, PeerTls, TlsSetting
 from coord.server.security.distinguished_names import read_period
 from coord.server.security.member_cas import refuse_shared_ca
 from coord.server.security.secret_files import SecretFiles
-from coord.server.security.validity import read_certificates, read_validities
+from coord.server.security.validity import HOW_TO_RENEW, read_certificates, read_validities
 
 Certificates = SecretFiles[ssl.SSLContext]
 """The server's TLS context for clients."""
@@ -105,7 +105,8 @@ def _try_handshake(settings: TlsSettings, context: ssl.SSLContext) -> None:
     except ssl.SSLError as error:
         raise ConfigError(
             f"clients would refuse tls.cert = {str(settings.cert)!r}: {error}; give a certificate that is valid by this"
-            " machine's clock, with serverAuth if it has an extendedKeyUsage"
+            " machine's clock, with serverAuth if it has an extendedKeyUsage;"
+            f" renew an expired certificate ({HOW_TO_RENEW})"
         ) from error
 
     # Testing the clients' CAs in a handshake would need a client's key, so check only their dates.

@@ -8,7 +8,7 @@ from coord.server.security.certificates import create_context, shake_hands
 from coord.server.security.member_cas import check_member_certificate, read_member_cas, refuse_shared_ca
 from coord.server.security.secret_files import SecretFiles
 from coord.server.security.tls import StartTls, TlsConnection
-from coord.server.security.validity import read_validities
+from coord.server.security.validity import HOW_TO_RENEW, read_validities
 
 
 def load_peer_credentials(settings: Settings) -> SecretFiles[StartTls | None]:
@@ -35,7 +35,7 @@ def _load_tls_factory(settings: Settings) -> StartTls | None:
         raise ConfigError(
             f"members would refuse peer_tls.cert = {str(settings.peer_tls.cert)!r}: {error}; give a certificate of a CA"
             " in peer_tls.ca that is valid by this machine's clock, with both serverAuth and clientAuth if it has an"
-            " extendedKeyUsage"
+            f" extendedKeyUsage; renew an expired certificate ({HOW_TO_RENEW})"
         ) from error
 
     check = partial(check_member_certificate, read_member_cas(settings.peer_tls))

@@ -27,7 +27,7 @@ from typing import Final
 
 from coord.core.status import CertificateStatus
 from coord.server.security.distinguished_names import read_period, read_subject
-from coord.server.security.validity import CLIENT, describe
+from coord.server.security.validity import CLIENT, HOW_TO_RENEW, describe
 
 FIRST_BYTE: Final = b"\x16"
 """First byte of a TLS connection, which begins with a handshake record. No valid plain connection begins with this
@@ -91,6 +91,8 @@ class TlsConnection:
                 self._check_peer_certificate()
         except (ssl.SSLError, ValueError) as error:
             self.failure = str(error)
+            if "expired" in self.failure:  # the certificate of either end
+                self.failure += f"; renew it ({HOW_TO_RENEW})"
             return b""
         return b"".join(contents) if contents else None
 

@@ -19,6 +19,7 @@ DAY: Final = 86_400
 TIME_TO_RENEW: Final = 14 * DAY  # automatic renewal happens weeks before expiry, so with 14 days left it has failed
 REMINDER_INTERVAL: Final = DAY  # seconds between two log lines about the same problem of a certificate
 CLIENT: Final = "client"  # `CertificateStatus.setting` of a certificate that a client has presented
+HOW_TO_RENEW: Final = "with `coord renew`, if coord created it"
 
 _PEM_CERTIFICATE: Final = re.compile(rb"^-----BEGIN (?:TRUSTED |X509 )?CERTIFICATE-----([^-]*)-----END", re.MULTILINE)
 
@@ -87,10 +88,10 @@ def remedy_for(validity: CertificateStatus, now: float) -> str:
     if now < validity.not_before_s:
         return "check the clocks of the server and of the CA"
     if validity.setting == CLIENT:
-        return "give that client a renewed certificate; an open connection keeps the old one until it reconnects"
+        return f"renew that client's certificate ({HOW_TO_RENEW}); it takes effect when the client reconnects"
     if validity.setting.endswith(".ca"):
         return "renew that CA, or remove it from the file if it is no longer used; a running server reloads the file"
-    return "renew it; a running server reloads the file"
+    return f"renew it ({HOW_TO_RENEW}); a running server reloads the file"
 
 
 def _format_date(seconds: int) -> str:

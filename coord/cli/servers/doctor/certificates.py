@@ -7,6 +7,7 @@ from pathlib import Path
 from coord.cli.servers.doctor.findings import Finding, bad, ok, warn
 from coord.core.status import CertificateStatus, ServerStatus
 from coord.server.security.validity import (
+    HOW_TO_RENEW,
     describe,
     is_valid,
     needs_attention,
@@ -39,7 +40,12 @@ def check_own_certificates(environment: Mapping[str, str]) -> Iterator[Finding]:
             continue
         if needs_attention(validity, now):
             # Only a warning: if a server refuses the certificate, the check of that server fails.
-            remedy = "check this machine's clock" if now < validity.not_before_s else f"renew it in {path}"
+            if now < validity.not_before_s:
+                remedy = "check this machine's clock"
+            elif option == "--tls-ca":  # `coord renew` does not renew a CA
+                remedy = f"renew it in {path}"
+            else:
+                remedy = f"renew it in {path} ({HOW_TO_RENEW})"
             yield warn(option, describe(validity, now), remedy)
         else:
             yield ok(option, describe(validity, now))

@@ -8,6 +8,7 @@ from coord.admin.four_letter_words import open_socket
 from coord.cli.servers.doctor.findings import Finding, bad
 from coord.server.monitoring.statistics import NOT_SERVING
 from coord.server.peers.handshake import REFUSAL_MAGIC
+from coord.server.security.validity import HOW_TO_RENEW
 from coord_client.renewal import TlsContext
 from coord_protocol.address import Address
 
@@ -110,7 +111,7 @@ def _remedy_for_alert(alert: str) -> str:
     if alert in ("certificate required", "handshake failure"):
         return "give --tls-cert and --tls-key: a valid client certificate of the CA in the server's tls.ca"
     if alert == "certificate expired":
-        return "renew the certificate in --tls-cert"
+        return f"renew the certificate in --tls-cert ({HOW_TO_RENEW})"
     if alert == "protocol version":
         return "enable TLS 1.2 or newer on the server"
     return "give --tls-cert another certificate: a valid client certificate of the CA in the server's tls.ca"
@@ -120,7 +121,7 @@ def _remedy_for_server_certificate(address: Address, error: ssl.SSLCertVerificat
     if error.verify_code in WRONG_NAME:
         return f"use a name of the certificate in --servers and advertise_client, or add {address.host} to tls.cert"
     if error.verify_code in OUT_OF_DATE:
-        return "renew the server's tls.cert or its CA, or correct the clock of this machine"
+        return f"renew the server's tls.cert ({HOW_TO_RENEW}) or its CA, or correct the clock of this machine"
     if error.verify_code == WRONG_PURPOSE:
         return "issue the server's tls.cert with the extended key usage serverAuth"
     return "name the CA that signed it with --tls-ca"
