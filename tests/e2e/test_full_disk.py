@@ -13,6 +13,7 @@ from coord.testing.local.cluster import running
 from coord_client import Client, connect
 from coord_protocol.errors import QuotaExceeded
 from tests.cli.commands import Ended, Shell
+from tests.cli.processes import coord
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120), pytest.mark.needs("mount")]
 
@@ -107,3 +108,13 @@ async def test_backup_comes_from_a_member_with_room(small_disk: Path, tmp_path_f
             assert b"trying another server" in await trio.to_thread.run_sync(command.stderr.readline)
             cluster.resume(other)
             assert await trio.to_thread.run_sync(command.wait) == 0
+
+
+@pytest.mark.parametrize("command", ["demo", "demo tour --quick"])
+async def test_demo_without_space_names_tmpdir(small_disk: Path, command: str) -> None:
+    await trio.run_process(["mount", "-o", "remount,size=20m", small_disk])
+
+    async with coord(*command.split(), directory=small_disk) as demo:
+        assert await demo.wait() == 1
+
+    assert f"ran out of space in {small_disk}; set TMPDIR" in demo.printed[-1]

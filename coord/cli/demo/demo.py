@@ -2,7 +2,6 @@
 
 import shlex
 import sys
-import tempfile
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -14,6 +13,7 @@ import trio
 
 from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
 from coord.cli.common.signals import cancelled_by_signals
+from coord.cli.demo.directory import temporary_directory
 from coord.cli.demo.display import open_display
 from coord.cli.demo.lease_expiry import show_lease_expiry
 from coord.cli.demo.tour import tour
@@ -57,10 +57,10 @@ def demo(context: click.Context) -> None:
     if context.invoked_subcommand is not None:
         return
     with (
-        tempfile.TemporaryDirectory(prefix="coord-demo-", ignore_cleanup_errors=True) as directory,
+        temporary_directory() as directory,
         errors_as_exit_codes(MemberEnded, NoFreePorts, NoLeader, WorkerEnded),
     ):
-        trio.run(_run, Path(directory))
+        trio.run(_run, directory)
 
 
 async def _run(directory: Path) -> None:

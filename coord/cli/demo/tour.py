@@ -1,6 +1,5 @@
 """`coord demo tour`: measure the ways to replicate data on a local cluster, healthy and partitioned."""
 
-import tempfile
 from collections import defaultdict
 from pathlib import Path
 
@@ -10,6 +9,7 @@ import trio
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.signals import cancelled_by_signals
 from coord.cli.common.tables import PlainTable
+from coord.cli.demo.directory import temporary_directory
 from coord.cli.demo.watchdog import STEP_TIMEOUT
 from coord.cli.tour.measuring import FULL, QUICK, ChoiceResult, Plan, Tour
 from coord.cli.tour.plot import plot
@@ -33,10 +33,10 @@ def tour(*, quick: bool, svg: Path | None) -> None:
     """
     plan = QUICK if quick else FULL
     with (
-        tempfile.TemporaryDirectory(prefix="coord-tour-", ignore_cleanup_errors=True) as directory,
+        temporary_directory() as directory,
         errors_as_exit_codes(MemberEnded, NoFreePorts, NoLeader),
     ):
-        rows = trio.run(_run, Path(directory), plan)
+        rows = trio.run(_run, directory, plan)
 
     _build_table(rows).print()
     if len(plan.delays) > 1:

@@ -1,0 +1,25 @@
+"""The temporary directory in which a demo's servers keep their data."""
+
+import shutil
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from coord.cli.common.exit_codes import ExitCode, Failure, first_leaf
+from coord.server.storage.wal import SEGMENT_BYTES
+
+
+@contextmanager
+def temporary_directory() -> Iterator[Path]:
+    """Create a directory in TMPDIR for the scope. If the scope fails on a full disk, the error names TMPDIR."""
+    with tempfile.TemporaryDirectory(prefix="coord-demo-", ignore_cleanup_errors=True) as name:
+        directory = Path(name)
+        try:
+            yield directory
+        except Exception as error:
+            # A full disk has many symptoms: a refused write, a server or worker that ends, or no progress.
+            if shutil.disk_usage(directory).free >= SEGMENT_BYTES:
+                raise
+            remedy = f"the demo ran out of space in {directory.parent}; set TMPDIR to a directory with 500 MB free"
+            raise Failure(f"{first_leaf(error)}\n{remedy}", ExitCode.NO) from None
