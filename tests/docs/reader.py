@@ -2,6 +2,7 @@
 
 import os
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -148,6 +149,11 @@ def run_script(script: str, environment: Environment, directory: Path, timeout: 
     stop = "set -eo pipefail; trap 'echo \"failed: $BASH_COMMAND\"' ERR\n"
     code, output = run(["bash", "-c", stop + script], environment, directory, timeout)
     assert code == 0, output[-4000:]
+
+
+def copy_sources(directory: Path) -> Path:
+    """Copy what an installation needs of the checkout to a new `directory`, and return that directory."""
+    return shutil.copytree(ROOT, directory, ignore=shutil.ignore_patterns(".*", "__pycache__", "tests"))
 
 
 def uv(*arguments: str | Path) -> None:

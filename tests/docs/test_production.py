@@ -2,7 +2,6 @@
 
 import os
 import re
-import shutil
 import sys
 from collections.abc import Callable
 from itertools import product
@@ -15,7 +14,16 @@ from coord_client import CoordError, NoAuth
 from coord_client.renewal import tls_files
 from coord_client.sync import connect
 from tests.cli.setup.clusters import coord, local_hosts, serving
-from tests.docs.reader import ROOT, Environment, blocks, examples_in, installations, run_script, shell_environment, uv
+from tests.docs.reader import (
+    Environment,
+    blocks,
+    copy_sources,
+    examples_in,
+    installations,
+    run_script,
+    shell_environment,
+    uv,
+)
 from tests.packaging.processes import new_network
 
 PAGE = "coord/docs/guides/production.md"
@@ -153,7 +161,7 @@ def test_new_member_gets_a_vote_and_serves_the_application(tmp_path: Path) -> No
 
 def check_out(directory: Path, release: str) -> None:
     """Copy the sources, with `release` as the server's version."""
-    shutil.copytree(ROOT, directory, ignore=shutil.ignore_patterns(".*", "__pycache__", "tests"))
+    copy_sources(directory)
     version = directory / "coord" / "version.py"
     version.write_text(version.read_text().replace(__version__, release))
 

@@ -17,7 +17,7 @@ from tests.docs.reader import ROOT, blocks, run_script, shell_environment, uv
 @pytest.mark.parametrize(
     ("file", "pattern"),
     [
-        ("pyproject.toml", r"coord-client==(.*?)\+source"),
+        ("coord/docs/contributing/releasing.md", r"coord-client==(.*?)\+source"),
         ("client/pyproject.toml", r'^version = "(.*?)\+source'),
         ("coord/packaging/helm/Chart.yaml", r"^(?:version|appVersion): (.*)"),
         ("coord/docs/changelog.md", r"\A(?:.|\n)*?^## (\S+)"),

@@ -1,4 +1,4 @@
-"""Wheels and sdists from one command."""
+"""Installation from a checkout, and from the wheels and sdists of a release."""
 
 import shutil
 import subprocess
@@ -10,7 +10,7 @@ import pytest
 
 from coord.version import __version__
 from coord_client.sync import connect
-from tests.docs.reader import ROOT, examples_in, uv
+from tests.docs.reader import ROOT, blocks, copy_sources, examples_in, uv
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.packaging.processes import new_network, started
 
@@ -19,9 +19,14 @@ pytestmark = pytest.mark.needs("uv")
 
 @pytest.fixture(scope="module")
 def dist(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """uv builds the wheels from the sdists, so the tests cover both."""
+    """The packages of a release, whose checkout is deleted. uv builds the wheels from the sdists, which tests both."""
+    ((_, steps),) = blocks("coord/docs/contributing/releasing.md", "Build")
+    pin_client = steps.splitlines()[0]
     directory = tmp_path_factory.mktemp("dist")
-    uv("build", "--all-packages", "--out-dir", directory)
+    checkout = copy_sources(directory / "checkout")
+    subprocess.run(pin_client, shell=True, cwd=checkout, check=True)
+    uv("build", "--all-packages", "--out-dir", directory, checkout)
+    shutil.rmtree(checkout)
     assert len(list(directory.glob("*.tar.gz"))) == 2
     return directory
 
@@ -56,6 +61,28 @@ def test_line_for_a_requirements_file_installs_the_client(tmp_path: Path) -> Non
     uv("pip", "install", "--python", python, "--requirements", tmp_path / "requirements.txt")
 
     subprocess.run([python, "-c", "import coord_client.sync"], cwd=tmp_path, check=True)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(400)
+@pytest.mark.parametrize("command", ["pip install .", "pip install -e .", "uv pip install ."])
+def test_checkout_installs_its_own_client(command: str, tmp_path: Path) -> None:
+    """The installer is also offered an unrelated package of the client's name, with a higher version."""
+    with zipfile.ZipFile(tmp_path / "coord_client-99-py3-none-any.whl", "w") as wheel:
+        wheel.writestr("coord_client-99.dist-info/METADATA", "Metadata-Version: 2.1\nName: coord-client\nVersion: 99\n")
+        wheel.writestr("coord_client-99.dist-info/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\n")
+        wheel.writestr("coord_client-99.dist-info/RECORD", "")
+    copy_sources(tmp_path / "my checkout")
+    uv("export", "--frozen", "--no-hashes", "--no-emit-workspace", "--output-file", tmp_path / "versions")
+    uv("venv", "--seed", "--python", sys.executable, tmp_path / "venv")
+    script = f"""
+        . venv/bin/activate
+        (cd 'my checkout' && {command} --constraint ../versions --find-links ..)
+        python -I -c 'import coord_client.sync'
+        venv/bin/coord --version
+    """
+
+    subprocess.run(["env", "-u", "UV_PYTHON", "sh", "-ec", script], cwd=tmp_path, check=True)
 
 
 def test_server_requires_a_client_that_pypi_cannot_hold(dist: Path) -> None:

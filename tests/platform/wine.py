@@ -68,7 +68,7 @@ def booted(directory: Path) -> Iterator[Windows]:
     run("uv", "build", "--quiet", "--all-packages", "--wheel", "--out-dir", directory)
     run("uv", "export", "--quiet", "--frozen", "--no-hashes", "--no-emit-workspace", "--output-file", versions)
     # With uv's usual hard links, the patch would change trio in uv's cache and in all other environments.
-    run("uv", "pip", "install", "--quiet", "--no-config", "--link-mode=copy", "--target", packages,
+    run("uv", "pip", "install", "--quiet", "--no-config", "--no-deps", "--link-mode=copy", "--target", packages,
         "--python-platform=windows", "--python-version=3.12", "-r", versions, *directory.glob("*.whl"))  # fmt: skip
     with (packages / "trio/_core/_io_windows.py").open("a") as module:
         module.write(TRIO_PATCH)
