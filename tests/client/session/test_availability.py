@@ -101,7 +101,7 @@ async def test_former_holder_continues_soon_without_a_quorum(fault: str, survivo
 
 
 @pytest.mark.parametrize("is_survivor_behind", [False, True])
-@pytest.mark.parametrize("owned", ["ephemeral", "transaction", "lock", "waiter", "write", "unknown contender"])
+@pytest.mark.parametrize("owned", ["ephemeral", "recalled", "transaction", "lock", "waiter", "write", "unknown contender"])
 async def test_owner_keeps_its_session_without_a_quorum(owned: str, is_survivor_behind: bool) -> None:
     async with world_with_counter() as world, trio.open_nursery() as tasks:
         other = await world.connect(servers=[1], session_timeout=TIMEOUT)
@@ -113,6 +113,13 @@ async def test_owner_keeps_its_session_without_a_quorum(owned: str, is_survivor_
         client = await world.connect(read_only=True, session_timeout=TIMEOUT)
         if owned == "ephemeral":
             await client.create("/mine", ephemeral=True)
+        elif owned == "recalled":  # the reply is lost, and the next connection reports the outcome
+            world.delay(client, 0.2)
+            tasks.start_soon(lambda: client.create("/mine", ephemeral=True))
+            await trio.sleep(0.3)
+            world.drop(client)
+            world.delay(client, 0)
+            await trio.sleep(5)
         elif owned == "transaction":
             await client.transaction(Create("/mine", ephemeral=True))
         elif owned == "lock":
