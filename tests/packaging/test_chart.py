@@ -92,6 +92,13 @@ def test_members_are_spread_over_zones(values: str, otherwise: str) -> None:
     assert spread == {"topologyKey": "topology.kubernetes.io/zone", "maxSkew": 1, "whenUnsatisfiable": otherwise}
 
 
+@pytest.mark.parametrize(
+    ("values", "delay"), [("", 35), ("readinessDelaySeconds=65", 65), ("replicas=1,initialMembers=1", None)]
+)
+def test_readiness_is_delayed_unless_the_member_is_alone(values: str, delay: int | None) -> None:
+    assert container_of(values)["readinessProbe"].get("initialDelaySeconds") == delay
+
+
 def test_replicas_change_no_pod_and_initial_members_are_immutable() -> None:
     three, seven, other = (render(values)[-1]["spec"] for values in ("", "replicas=7", "replicas=7,initialMembers=7"))
 

@@ -68,6 +68,9 @@ resources:
     memory: 256Mi
 
 clusterDomain: cluster.local
+# Minimum time from a server's start until its pod is ready, which paces rolling upgrades and node drains. Keep it 5 s
+# above the time for which your DNS caches a pod's address, usually 30 s. A cluster of one member has no delay.
+readinessDelaySeconds: 35
 
 podAnnotations: {}
 nodeSelector: {}

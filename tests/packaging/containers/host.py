@@ -48,14 +48,18 @@ class Host:
 
 
 @contextmanager
-def open_host(setup_script: str, directory: Path) -> Iterator[Host]:
-    """Start a machine with a script of this package. The daemons write their logs into `directory`."""
+def open_host(setup_script: str, directory: Path, *, dns_ttl: int = 0) -> Iterator[Host]:
+    """Start a machine with a script of this package. The daemons write their logs into `directory`.
+
+    Kubernetes' name server caches each answer for `dns_ttl` seconds.
+    """
     if subprocess.run(["unshare", *NAMESPACES, "true"], capture_output=True, check=False).returncode != 0:
         pytest.skip("a container engine needs root, with the right to create namespaces")
 
     (directory / "coord").symlink_to(ROOT / "coord")  # the guide's commands begin in a checkout
     environment = {
         **shell_environment(),
+        "DNS_TTL": str(dns_ttl),
         "IMAGES": str(IMAGES),
         "KUBECONFIG": "/etc/kubernetes/super-admin.conf",
     }

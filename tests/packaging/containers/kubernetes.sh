@@ -53,12 +53,18 @@ kube-scheduler --kubeconfig "$KUBECONFIG" --leader-elect=false > kube-scheduler.
 kubelet --kubeconfig "$KUBECONFIG" --config /run/kubelet.yaml --node-ip 10.0.0.1 > kubelet.log 2>&1 &
 
 # dnsmasq takes the place of CoreDNS. It serves the names of the pods in the headless Service.
-dnsmasq --no-daemon --conf-file=/dev/null --no-resolv --local=/#/ --addn-hosts=/run/pod-names > dnsmasq.log 2>&1 &
+options="--no-daemon --conf-file=/dev/null --no-resolv"
+dnsmasq $options --port=5353 --local=/#/ --addn-hosts=/run/pod-names --local-ttl="$DNS_TTL" > dnsmasq.log 2>&1 &
 dnsmasq=$!
-names='{range .items[*].endpoints[*]}{.addresses[0]} {.hostname}.coord-headless.default.svc.cluster.local{"\n"}{end}'
+# All queries pass through a cache, which also remembers that a name does not exist.
+dnsmasq $options --server=127.0.0.1#5353 --neg-ttl="$DNS_TTL" > dns-cache.log 2>&1 &
+# Like CoreDNS, serve only ready endpoints. With publishNotReadyAddresses, these include the pods that are not ready.
+names='{{range .items}}{{range .endpoints}}{{if .conditions.ready}}
+{{index .addresses 0}} {{.hostname}}.coord-headless.default.svc.cluster.local
+{{end}}{{end}}{{end}}'
 kubectl get endpointslices --selector kubernetes.io/service-name=coord-headless --watch -o name |
     while read -r _; do
-        kubectl get endpointslices --selector kubernetes.io/service-name=coord-headless -o jsonpath="$names" > /run/pod-names
+        kubectl get endpointslices --selector kubernetes.io/service-name=coord-headless --template "$names" > /run/pod-names
         kill -HUP $dnsmasq
     done &
 

@@ -17,6 +17,18 @@ DOMAIN = "coord-headless.default.svc.cluster.local"
 FIRST_POD = f"coord-0.{DOMAIN}"
 AT_FIRST_POD = f"--servers {FIRST_POD}:2181"
 AS_SHOP = "--profile coord-cluster/apps/shop/profile.toml --timeout 60"
+NO_DELAY = "--set readinessDelaySeconds=0"  # saves time where the name server caches nothing
+
+# As fast as the disruption budget allows. `kubectl drain` would close the only node to the new pods.
+EVICT_EACH_POD = f"""
+for pod in {" ".join(PODS)}; do
+    kubectl wait --for=jsonpath=.status.disruptionsAllowed=1 --timeout=2m poddisruptionbudget/coord
+    getent hosts $pod.{DOMAIN}  # puts the old address into the cache
+    echo '{{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {{"name": "'$pod'"}}}}' |
+        kubectl create --raw /api/v1/namespaces/default/pods/$pod/eviction -f -
+done
+sleep 15  # longer than the pod's shutdown and a session timeout
+"""
 
 
 @pytest.fixture
@@ -25,10 +37,11 @@ def host(tmp_path: Path) -> Iterator[Host]:
         yield host
 
 
-def install(host: Host) -> None:
+def install(host: Host, options: str = NO_DELAY) -> None:
     """Install the chart, and add the application `shop`."""
     install_chart, add_application, _ = guide_blocks("Kubernetes")
-    host.run(install_chart.replace("REGISTRY", "registry.test") + add_application)
+    host.run(install_chart.replace("REGISTRY", "registry.test").replace("--wait", f"--wait {options}"))
+    host.run(add_application)
 
 
 def follow(host: Host, heading: str) -> None:
@@ -86,6 +99,17 @@ def test_restricted_pods_log_no_warning_after_a_renewal_and_a_rolling_upgrade(ho
     assert_no_warnings(host, *PODS)
 
 
+def test_lock_is_held_through_three_evictions_behind_a_dns_cache(tmp_path: Path) -> None:
+    (tmp_path / "evict.sh").write_text(EVICT_EACH_POD)
+    with open_host("kubernetes.sh", tmp_path, dns_ttl=30) as host:
+        install(host, options="")
+
+        # `coord lock` fails if it loses the lock before its command ends.
+        host.run(f"coord lock /job {AS_SHOP} -- bash -e evict.sh")
+
+        host.run(f"coord put /state evicted {AS_SHOP}")
+
+
 def test_members_are_added_and_removed_and_a_volume_is_replaced(host: Host) -> None:
     install(host)
 
@@ -121,7 +145,7 @@ def install_with_own_secrets(host: Host, options: str) -> str:
 def test_further_pods_wait_for_the_commands_that_helm_prints(host: Host) -> None:
     """The four further pods would be a majority of seven."""
     further_pods = [f"coord-{ordinal}" for ordinal in range(3, 7)]
-    notes = install_with_own_secrets(host, "--set replicas=7")
+    notes = install_with_own_secrets(host, f"--set replicas=7 {NO_DELAY}")
     wait_until_ready(host, *PODS)
     host.run("kubectl exec coord-0 -- coord put /before yes")
     for pod in further_pods:

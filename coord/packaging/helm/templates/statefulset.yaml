@@ -23,7 +23,6 @@ spec:
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
-  minReadySeconds: 10
   selector:
     matchLabels: {{- include "coord.labels" . | nindent 6 }}
       # Kubernetes refuses changes of the selector. With more initial members, new pods could form a second cluster.
@@ -148,6 +147,10 @@ spec:
             failureThreshold: 6
           readinessProbe:
             httpGet: {path: /health/ready, port: http}
+            {{- if gt (int .Values.initialMembers) 1 }}
+            # Not minReadySeconds: evictions ignore it, and so do Kubernetes 1.33's updates of parallel pods.
+            initialDelaySeconds: {{ .Values.readinessDelaySeconds }}
+            {{- end }}
             periodSeconds: 2
             timeoutSeconds: 2
           resources: {{ include "coord.resources" . }}
