@@ -695,7 +695,8 @@ class LogProof(Record):
     inclusion: buffer
 
 
-_DATA_TYPES: Final = (*DataType, None)
+_DATA_TYPES: Final = (DataType.COUNTER, DataType.MAXIMUM, DataType.REGISTER, DataType.SET, None)
+"""The types by their numbers on the wire. Add a new type at the end."""
 
 
 def _encode_type(type_: DataType | None) -> bytes:

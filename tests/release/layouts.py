@@ -1,4 +1,4 @@
-"""The layouts of all records, as lines. Each line of a release must also be a line of the next release.
+"""The layouts of the records, as lines. Each line of a release must also be a line of the next release.
 
     client SetDataRequest(path: pathname, data: buffer, version: int32)
     client OpCode.SET_DATA = 5
@@ -22,7 +22,10 @@ from msgspec import inspect
 import coord.core
 import coord_protocol
 from coord.core import status
-from coord_protocol import frames, jute, multi, numbering, records, requests
+from coord.core.features.crdt import deltas
+from coord.core.frontend.operations import OPERATIONS
+from coord.server.peers import codec, handshake
+from coord_protocol import extensions, frames, jute, multi, numbering, records, requests
 from coord_protocol.extensions import OptionalDataType
 
 _WIRE_TYPES: dict[object, str] = {
@@ -68,7 +71,27 @@ def _client_protocol() -> Iterator[str]:
     for record in records.Stat, records.ACL, numbering.WriteNumber:
         yield f"{record.__name__}({', '.join(record._fields)})"
     for module in frames, multi, numbering, records:
-        yield from (f"{name} = {value.format}" for name, value in vars(module).items() if isinstance(value, Struct))
+        yield from _structs(module)
+
+    # These tables decide how a record is read.
+    yield f"FIRST_NUMBERED_XID = {numbering.FIRST_NUMBERED_XID}"
+    for number, data_type in enumerate(extensions._DATA_TYPES):
+        yield f"data type {number} = {data_type and data_type.name}"
+    for operation in OPERATIONS.values():
+        is_numbered = operation.opcode in numbering.NUMBERED_WRITES
+        yield f"{operation.opcode.name} takes {_name_of(operation.record)}, numbered: {is_numbered}"
+    for opcode, request in (multi._WRITES | multi._READS).values():
+        yield f"{opcode.name} in a multi takes {_name_of(request)}"
+    for number, result in multi._RESULTS.items():
+        yield f"{requests.OpCode(number).name} in a multi returns {_name_of(result)}"
+
+
+def _structs(module: ModuleType) -> list[str]:
+    return [f"{name} = {value.format}" for name, value in vars(module).items() if isinstance(value, Struct)]
+
+
+def _name_of(record: type | None) -> str:
+    return "no record" if record is None else record.__name__
 
 
 def _jute_type(hint: Any) -> str:
@@ -96,6 +119,8 @@ def _status_document() -> Iterator[str]:
 
 def _member_formats() -> Iterator[str]:
     """Yield the commands of the log, the messages between members, and the records in snapshots and history files."""
+    for module in codec, deltas, handshake:
+        yield from _structs(module)
     for kind in _classes(coord.core):
         if issubclass(kind, msgspec.Struct) and kind.__struct_config__.array_like:
             record = inspect.type_info(kind)
