@@ -71,7 +71,7 @@ def check_login(scheme: str, data: bytes) -> None:
     if scheme == "sasl" and not (name and colon):
         raise ValueError("the credentials of the scheme sasl have the form USER:PASSWORD")
     if scheme == "kerberos" and find_spec("gssapi") is None:
-        raise ValueError("the scheme kerberos needs the package gssapi; install the extra `kerberos`")
+        raise ValueError("the scheme kerberos needs the package gssapi; run `pip install gssapi`")
 
 
 async def log_in(scheme: str, data: bytes, host: str, exchange: Exchange) -> None:

@@ -42,8 +42,8 @@ async def test_missing_package_is_named(monkeypatch: pytest.MonkeyPatch) -> None
     for name in ("gssapi", "gssapi.exceptions"):
         monkeypatch.setitem(sys.modules, name, None)
 
-    with pytest.raises(ConfigError, match="install coord with the extra `kerberos`"):
+    with pytest.raises(ConfigError, match="pip install gssapi"):
         check_keytab(KerberosSettings(Path("keytab")))
-    with pytest.raises(ValueError, match="install the extra `kerberos`"):
+    with pytest.raises(ValueError, match="pip install gssapi"):
         async with connect("127.0.0.1:1", auth=[("kerberos", "zookeeper")]):
             pass
