@@ -101,7 +101,9 @@ async def test_former_holder_continues_soon_without_a_quorum(fault: str, survivo
 
 
 @pytest.mark.parametrize("is_survivor_behind", [False, True])
-@pytest.mark.parametrize("owned", ["ephemeral", "recalled", "transaction", "lock", "waiter", "write", "unknown contender"])
+@pytest.mark.parametrize(
+    "owned", ["ephemeral", "recalled", "transaction", "lock", "waiter", "write", "unknown contender"]
+)
 async def test_owner_keeps_its_session_without_a_quorum(owned: str, is_survivor_behind: bool) -> None:
     async with world_with_counter() as world, trio.open_nursery() as tasks:
         other = await world.connect(servers=[1], session_timeout=TIMEOUT)
