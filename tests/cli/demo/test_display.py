@@ -141,7 +141,7 @@ async def test_panel_is_hidden_from_ctrl_z_until_fg(coord_address: str) -> None:
         await assert_terminal_is_restored(window)
 
         await window.enter("bg; sleep 1")  # time for several frames
-        await window.until_shown(" &")
+        await window.until_shown("&")  # a long path can wrap the line at any character
         await assert_terminal_is_restored(window)
 
         await window.enter("fg")
