@@ -1,4 +1,4 @@
-"""The life cycle of all grants: each kind of grant, on each runtime, with each way to end.
+"""The life cycle of a function under a grant: each kind of grant, on each runtime, with each way to end.
 
 A worker runs a function under a grant, and a rival waits for the same grant. At its end, the function takes a moment,
 and then saves its state with its fence. The next call of a function, in either process, reports what it finds.
@@ -38,14 +38,13 @@ class Ending(Enum):
     CANCELLATION = auto()
     SIGTERM = auto()
     REBALANCE = auto()
-    """The grant moves to the rival: the partition is assigned to it, the leader hands over, or the holder releases."""
+    """The grant moves to the rival: the partition is assigned to it, or the leader hands over."""
     LOSS = auto()
     LOSS_WHILE_STOPPING = auto()
     END_OF_GRACE = auto()
 
 
 KINDS: dict[str, Callable[..., Any]] = {
-    "lock": lambda client, _, **options: client.lock("/grant", **options),
     "leadership": lambda client, _, **options: client.election("/grant", **options),
     "partition": lambda client, partitions, **options: client.partitions("/grant", partitions, **options),
     "job": lambda client, _, **options: client.queue("/grant", **options),
@@ -57,7 +56,7 @@ REFUSED = ["begins", "is refused", "next finds nothing"]
 CONSUMED = ["begins", "saves"]
 
 EXPECTED: dict[Ending, tuple[list[str], list[str]]] = {
-    # The events for a lock, permit, leadership or partition, and the events for a job.
+    # The events for a leadership or partition, and the events for a job.
     Ending.RETURN: (SAVED, CONSUMED),
     Ending.ERROR: (SAVED, SAVED),
     Ending.END_OF_SCOPE: (SAVED, CONSUMED),
@@ -184,8 +183,6 @@ async def run_worker(case: Case) -> None:
                     case.take_away()
                 elif case.ending is Ending.REBALANCE and case.kind == "leadership":
                     await case.grant.hand_over("rival")
-                elif case.ending is Ending.REBALANCE and case.kind in ("lock", "permit"):
-                    case.grant.release()
                 if case.ends_by_itself or case.ending in (Ending.LOSS, Ending.REBALANCE):
                     await until(lambda: case.is_over)
         assert len(case.events) > 1, "the stop waits for the function"
@@ -235,8 +232,6 @@ def run_worker_in_threads(case: Case) -> None:
                     case.take_away()
                 elif case.ending is Ending.REBALANCE and case.kind == "leadership":
                     case.grant.hand_over("rival")
-                elif case.ending is Ending.REBALANCE and case.kind in ("lock", "permit"):
-                    case.grant.release()
                 if case.ends_by_itself or case.ending in (Ending.LOSS, Ending.REBALANCE):
                     wait_until(lambda: case.is_over)
         assert len(case.events) > 1, "the stop waits for the function"

@@ -388,7 +388,7 @@ def test_handlers_exist_only_within_the_scope(coord_address: str) -> None:
             pool.submit(stop_on_signals(worker).__enter__).result()
 
 
-def run_program(source: str, address: str) -> None:
+def run_program(source: str, address: str, *, may_cut_off_work: bool = False) -> None:
     ended = subprocess.run(
         [sys.executable, "-c", dedent(source), address],
         capture_output=True,
@@ -396,7 +396,10 @@ def run_program(source: str, address: str) -> None:
         timeout=WAIT_TIMEOUT,
         check=False,
     )
-    assert (ended.returncode, ended.stderr) == (0, "")
+    errors = ended.stderr.splitlines()
+    if may_cut_off_work:
+        errors = [line for line in errors if "cuts off" not in line and "cutting off" not in line]
+    assert (ended.returncode, errors) == (0, [])
 
 
 @pytest.mark.ci
@@ -443,6 +446,7 @@ def test_exit_on_asyncio_closes_the_session_and_keeps_the_interrupted_job(client
         asyncio.run(main())
         """,
         coord_address,
+        may_cut_off_work=True,
     )
 
     assert client.election("/leader").leader() is None

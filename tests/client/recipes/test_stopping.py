@@ -1,5 +1,5 @@
 """Details of graceful shutdowns, in virtual time. `tests/client/test_graceful_shutdown.py` has the table of all
-grants."""
+endings."""
 
 import asyncio
 import signal

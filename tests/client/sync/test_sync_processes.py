@@ -60,8 +60,11 @@ def test_sessions_are_closed_when_the_interpreter_exits(
 ) -> None:
     """Their locks are released at once, not only when the session expires."""
     with running(program, server) as process:
-        assert end_of(process) == (status, "", "")
+        code, output, errors = end_of(process)
 
+    assert (code, output) == (status, "")
+    warnings = 1 if program is sync_programs.forgets_to_close else 0
+    assert len(errors.splitlines()) == errors.count("cuts off the holders of </lock") == warnings
     assert client.exists("/mine") is None
     assert client.get_children("/lock") == []
 
