@@ -197,7 +197,7 @@ def test_no_write_is_lost_from_installation_to_replacement(
         "WRITER": str(Path(__file__).with_name("writer.py")),
     }
     script = "".join(decode_commands(section) + checks for section, checks in CHECKS.items())
-    script += re.sub(r"coord serve .*", "start 4", replacement()) + AFTER_REPLACEMENT
+    script += re.sub(r"\{ coord serve .* \}", "start 4", replacement()) + AFTER_REPLACEMENT
     host = f"{new_network()}.1"
     (tmp_path / "prometheus.yml").write_text(prometheus_settings(host))
 
