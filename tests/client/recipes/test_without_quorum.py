@@ -5,7 +5,7 @@ import trio
 
 import coord
 from coord.admin import Admin
-from coord_client import Client, NotReadOnly
+from coord_client import ACL, Client, NoAuth, NotReadOnly
 
 
 async def connect_writer(world: coord.SimulatedWorld) -> Client:
@@ -84,6 +84,20 @@ async def test_recipes_show_no_stale_data_of_a_subtree_that_forbids_it(policy: s
             for recipe in (client.replicated(path, int), client.watch(path, recursive=True)):
                 with pytest.raises(NotReadOnly):
                     await recipe.__aenter__()
+
+
+async def test_acls_apply_to_replicas_and_watches_without_a_quorum() -> None:
+    async with coord.simulated(seed=1) as world:
+        writer = await connect_writer(world)
+        await writer.create("/limits/secret", b"7", acl=[ACL(31, "ip", "192.0.2.1")])
+        await lose_quorum(world)
+        client = await world.connect(read_only=True)
+
+        async with client.replicated("/limits", int) as limits:
+            with pytest.raises(NoAuth):
+                limits.get("secret")
+        with pytest.raises(NoAuth):
+            await client.watch("/limits/secret").__aenter__()
 
 
 async def test_caches_do_not_go_back_in_time_at_a_lagging_server() -> None:
