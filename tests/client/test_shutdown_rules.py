@@ -7,7 +7,7 @@ import threading
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import asynccontextmanager, closing
+from contextlib import AsyncExitStack, asynccontextmanager, closing
 from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
@@ -128,7 +128,7 @@ async def test_work_that_has_begun_with_acquire_can_take_another_lock() -> None:
 async def test_lock_that_outlives_its_leader_is_told_to_stop() -> None:
     async def save_at_stop() -> None:
         async with client.lock("/a", grace_period=10) as held:
-            await held.wait_for_stop()
+            await held.wait_for_stop(timeout=2)
             await client.create("/saved")
 
     async def lead(leadership: Grant) -> None:
@@ -142,6 +142,37 @@ async def test_lock_that_outlives_its_leader_is_told_to_stop() -> None:
             await client.election("/leader").run(lead)
 
         assert await client.exists("/saved")
+
+
+@on_both_backends
+async def test_lock_that_outlives_its_work_gets_no_extra_time() -> None:
+    async with client_of(InlineServer()) as client, stop_on_signals(client):
+        work = await client.lock("/work", grace_period=2).acquire()
+        signal.raise_signal(signal.SIGTERM)
+        await work.wait_for_stop()
+        async with client.lock("/part", grace_period=60):
+            work.release()
+
+            assert client.session.grants.max_shutdown_time < 10
+
+
+@on_asyncio
+async def test_no_block_with_a_grace_period_begins_while_the_client_closes() -> None:
+    async def lead(leadership: Grant) -> None:
+        await leadership.wait_for_stop()
+        await asyncio.sleep(3)
+
+    async def request_late() -> None:
+        await asyncio.sleep(2)
+        await hold_lock(client, 5)
+
+    async with AsyncExitStack() as never_left, client_of(InlineServer()) as client:
+        await never_left.enter_async_context(client.election("/leader").running(lead))
+        request = asyncio.create_task(request_late())
+        await asyncio.sleep(1)
+
+    with pytest.raises(ClientClosed):
+        await request
 
 
 @on_both_backends
