@@ -118,3 +118,22 @@ async def test_cancellation_during_the_release_hides_no_error_and_keeps_no_lock(
                 raise KeyError("from the block")
 
         assert await client.lock("/a").holders() == await client.lock("/b").holders() == []
+
+
+@on_both_backends
+async def test_try_lock_gives_up_if_an_earlier_lock_keeps_getting_lost() -> None:
+    def revoke_first_lock(opcode: OpCode, _: object) -> Action:
+        if opcode == OpCode.CONTEND and server.count(OpCode.CONTEND) < 20:
+            for name in list(server.children("/a")):
+                server.remove(f"/a/{name}")
+        return Action.SERVE
+
+    server = InlineServer()
+    async with client_of(server) as client:
+        await client.create("/a")
+        server.on_request = revoke_first_lock
+
+        with pytest.raises(WaitTimeout, match="lost during the wait"):
+            await client.lock_all("/a", "/b", timeout=0).__aenter__()
+
+        assert await client.lock("/b").holders() == []
