@@ -91,6 +91,7 @@ REQUIREMENTS: Final = {
     "prometheus": Requirement("apt-get install prometheus", ("prometheus", "promtool")),
     "ps": Requirement("apt-get install procps", ("ps",)),
     "rsync": Requirement("apt-get install rsync", ("rsync",)),
+    "setsid": Requirement("apt-get install util-linux", ("setsid",)),
     # Tests with this requirement form a tier of their own, because Chromium is large.
     "site": Requirement(
         "apt-get install chromium chromium-driver && uv sync --group docs",

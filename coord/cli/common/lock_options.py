@@ -5,6 +5,7 @@ from typing import Final, Literal, get_args
 import click
 
 from coord.cli.common.parameters import Duration
+from coord_protocol.locks import MAX_PERMITS
 
 Layout = Literal["kazoo", "curator"]
 
@@ -15,6 +16,10 @@ MIN_CONNECT_TIMEOUT: Final = 2.0
 shared_option = click.option(
     "--shared", is_flag=True, help="Share the lock with other --shared holders; by default it is exclusive."
 )
+permits_option = click.option(
+    "--permits", type=click.IntRange(1, MAX_PERMITS), default=1, show_default=True,
+    help="Maximum number of holders. All contenders should use the same number.",
+)  # fmt: skip
 wait_timeout_option = click.option(
     "--timeout", type=Duration(min=0),
     help="Seconds to wait for the lock; 0 for a try-lock, which does not wait. Also limits the time to find a server, "
@@ -26,7 +31,11 @@ layout_option = click.option(
 )  # fmt: skip
 
 
-def check_layout(layout: Layout, *, shared: bool) -> None:
-    """Raise `click.UsageError` if --layout contradicts --shared."""
+def check_lock_mode(layout: Layout, *, shared: bool, permits: int) -> None:
+    """Raise `click.UsageError` if --layout, --shared and --permits contradict each other."""
+    if permits > 1 and shared:
+        raise click.UsageError("a semaphore has no shared holders: leave out --shared or --permits")
+    if permits > 1 and layout == "curator":
+        raise click.UsageError("Curator's InterProcessMutex has no permits: leave out --permits or --layout")
     if shared and layout == "curator":
         raise click.UsageError("Curator's InterProcessMutex has no shared holders: leave out --shared or --layout")
