@@ -27,7 +27,7 @@ class Figure:
         >>> Figure("writes/s").shown(12345.6), Figure("latency", "ms").shown(0.512)
         ('12,346', '0.51 ms')
         """
-        number = f"{value:,.0f}" if value >= 10 else f"{value:.2f}"
+        number = f"{value:,.0f}" if value >= 10 or value == 0 else f"{value:.2f}"
         return f"{number} {self.unit}".rstrip()
 
 
@@ -70,7 +70,7 @@ def markdown(report: Report) -> Iterator[str]:
     """Yield the lines of the table, and of the conditions below it."""
     has_floor = any(row.floor is not None for row in report.rows)
     columns = [*report.names, *([FLOOR] if has_floor else [])]
-    has_ratio = len(report.names) > 1
+    has_ratio = any(row.ratio is not None for row in report.rows)
     titles = [*columns, *([f"ratio to {report.names[1]}"] if has_ratio else [])]
     yield f"| measurement | {' | '.join(titles)} |"
     yield "|---|" + "--:|" * len(titles)

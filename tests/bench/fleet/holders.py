@@ -1,0 +1,73 @@
+"""One process of the fleet: SDK clients on asyncio, each of which holds a lock."""
+
+import asyncio
+import gc
+import logging
+import resource
+import time
+from dataclasses import dataclass, field
+from math import inf
+from multiprocessing.connection import Connection
+from typing import Final
+
+from coord_client import Client, LockLost, SessionState
+from coord_client._connecting import open_client
+from tests.bench.fleet.handshakes import dial
+
+START_PAUSE: Final = 0.015  # seconds between the starts of two clients, so that the start overloads no server
+TICK: Final = 0.05  # seconds between two measurements of the lag
+
+
+@dataclass(slots=True)
+class Observations:
+    held_locks: int = 0
+    back_at: dict[int, float] = field(default_factory=dict)
+    """Time of `time.monotonic` at which each disconnected client was first connected again; inf until then."""
+    max_lag: float = 0.0
+    """Longest delay of the event loop in seconds."""
+
+
+def run_holders(servers: str, numbers: range, session_timeout: float, parent: Connection) -> None:
+    """Run until the process is killed. Answer each message of `parent` with the `Observations` since the last one."""
+    logging.disable()
+    gc.disable()  # one collection would pause hundreds of clients, which have their own processes in reality
+    _, max_files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (max_files, max_files))
+    asyncio.run(_run_holders(servers, numbers, session_timeout, parent))
+
+
+async def _run_holders(servers: str, numbers: range, session_timeout: float, parent: Connection) -> None:
+    seen = Observations()
+
+    async def hold(number: int) -> None:
+        async with open_client(servers, session_timeout=session_timeout, dial=dial) as client:
+            tasks.create_task(observe(number, client))
+            try:
+                async with client.lock(f"/locks/{number}"):
+                    seen.held_locks += 1
+                    await asyncio.Future()
+            except LockLost:
+                seen.held_locks -= 1
+            await asyncio.Future()
+
+    async def observe(number: int, client: Client) -> None:
+        with client.session.states.observe() as states:
+            async for state in states:
+                if state is not SessionState.CONNECTED:
+                    seen.back_at.setdefault(number, inf)
+                elif seen.back_at.get(number) == inf:
+                    seen.back_at[number] = time.monotonic()
+
+    async with asyncio.TaskGroup() as tasks:
+        for number in numbers:
+            tasks.create_task(hold(number))
+            await asyncio.sleep(START_PAUSE)
+
+        while True:
+            due_at = time.monotonic() + TICK
+            await asyncio.sleep(TICK)
+            seen.max_lag = max(seen.max_lag, time.monotonic() - due_at)
+            if parent.poll():
+                parent.recv()
+                parent.send(seen)
+                seen = Observations(seen.held_locks)
