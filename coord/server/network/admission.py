@@ -74,8 +74,8 @@ class Admission:
         silent[client] = None
 
     def on_tls_started(self, client: ClientSocket) -> None:
-        """Count a TLS handshake. At `MAX_HANDSHAKES`, close the connection with the oldest handshake first."""
-        if len(self._handshakes) == MAX_HANDSHAKES:
+        """Count a TLS handshake once. At `MAX_HANDSHAKES`, close the connection with the oldest handshake first."""
+        if len(self._handshakes) == MAX_HANDSHAKES and client not in self._handshakes:
             self._drop(next(iter(self._handshakes)))
         self._handshakes[client] = None
 

@@ -214,7 +214,7 @@ class ClientSocket:
         """Whether the replica knows this connection. The replica learns of it with the complete first request, and
         never learns of a connection with a four-letter word."""
         self.first_bytes = b""
-        """The received part of an incomplete first request."""
+        """The received part of an incomplete first request, or the TLS hello of a connection that waits."""
         self.reports_drained = False
         """Whether the replica will be notified when all waiting output is sent."""
         self.is_paused_for_output = False

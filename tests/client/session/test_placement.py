@@ -140,6 +140,45 @@ async def test_client_offers_its_session_only_to_a_suitable_server(near_server: 
     assert any(each.session_id for each in near.handshakes) == (near_server == "is suitable")
 
 
+@pytest.mark.parametrize("age", [0.1, 5, 100])
+async def test_displaced_client_sends_no_probe_while_the_fleet_reconnects(age: float, autojump_clock: object) -> None:
+    server = InlineServer()
+    dials: list[Address] = []
+    failed: Address | None = None
+
+    async def dial(address: Address) -> Any:
+        dials.append(address)
+        if address == failed:
+            raise ConnectionRefusedError
+        return await server.dial(address)
+
+    async with open_client("a:1,b:1,c:1", dial=dial, rng=server.rng) as client:
+        await trio.sleep(age)
+        assert client.session.transport is not None
+        failed = client.session.transport.address
+        dials.clear()
+
+        client.session.transport.abort("the server has failed")
+        await trio.sleep(7.9)
+        assert len(dials) == 1
+
+        await trio.sleep(RETURN_TIME)
+        assert failed in dials
+
+
+async def test_client_that_starts_in_an_outage_sends_no_early_probe(autojump_clock: object) -> None:
+    server = InlineServer()
+    server.is_reachable = False
+    async with open_client("a:1,b:1,c:1", dial=server.dial, rng=server.rng, wait=False) as client:
+        await trio.sleep(4)
+        server.is_reachable = True
+        await client.sync()
+
+        await trio.sleep(7.9)
+
+        assert len(server.handshakes) == 1
+
+
 async def test_client_stays_while_its_session_has_too_little_time_for_a_move() -> None:
     async with regions() as world:
         for server in {*world.servers} - {NEAR}:

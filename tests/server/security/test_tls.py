@@ -7,7 +7,8 @@ import ssl
 import subprocess
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import ExitStack, suppress
+from functools import partial
 from pathlib import Path
 from time import monotonic
 from typing import TypeVar
@@ -17,8 +18,9 @@ import trio
 
 from coord.core.frontend.inputs import Closed, ConnectionId, Opened, Received, Replies
 from coord.server.configuration.settings import PeerTls, Settings, TlsSettings
-from coord.server.network import admission, sockets
+from coord.server.network import admission, clients, sockets, tls_queue
 from coord.server.security.certificates import Certificates, load_certificates
+from coord.server.security.tls import FIRST_BYTE
 from coord.server.security.validity import DAY
 from coord.server.server import RunningServer, serve
 from coord.server.storage.memory import MemoryFiles
@@ -385,6 +387,63 @@ async def test_many_handshakes_are_spread_over_turns(
                     await one.gather(0.05)
         for client in crowd:
             client.sock.close()
+
+
+async def crowd_of_hellos(one: ListeningHub, authority: Authority, cleanup: ExitStack) -> list[Newcomer]:
+    """Return 50 accepted clients, whose hellos the hub has not read yet."""
+    crowd = [Newcomer(authority, one.address) for _ in range(50)]
+    await one.gather()
+    for client in crowd:
+        cleanup.enter_context(client.sock)
+        client.step()
+    return crowd
+
+
+async def test_newest_hello_is_answered_first(authority: Authority, certificates: Certificates) -> None:
+    async with listening_hub(certificates) as one:
+        with ExitStack() as cleanup, trio.fail_after(TEST_TIMEOUT):
+            crowd = await crowd_of_hellos(one, authority, cleanup)
+
+            while not any(client.is_answered for client in crowd):
+                await one.hub.gather(monotonic(), True)
+
+            assert crowd[-1].is_answered
+            assert not crowd[0].is_answered
+            while not all(client.is_answered for client in crowd):
+                await one.gather()
+
+
+async def test_client_that_has_given_up_costs_no_handshake(authority: Authority, certificates: Certificates) -> None:
+    async with listening_hub(certificates) as one:
+        with ExitStack() as cleanup:
+            await crowd_of_hellos(one, authority, cleanup)
+
+        with trio.fail_after(TEST_TIMEOUT):
+            while one.hub.clients.admission.count:
+                await one.gather()
+
+        assert certificates.value.session_stats()["accept"] <= 1 + tls_queue.MAX_STARTS  # 1 is the self-test
+
+
+@pytest.mark.parametrize(
+    ("hello_bytes", "waiting"), [(300, 5), (clients.SMALL_HELLO_BYTES + 1, 3), (clients.MAX_HELLO_BYTES + 1, 0)]
+)
+async def test_limits_and_timeout_apply_to_waiting_hellos(
+    certificates: Certificates, monkeypatch: pytest.MonkeyPatch, hello_bytes: int, waiting: int
+) -> None:
+    monkeypatch.setattr(tls_queue, "MAX_STARTS", 0)
+    monkeypatch.setattr(admission, "MAX_HANDSHAKES", 3)
+    async with listening_hub(certificates, max_connections=5) as one:
+        with ExitStack() as cleanup:
+            for _ in range(7):
+                sock = cleanup.enter_context(one.client())
+                await while_it_serves(one, partial(sock.sendall, FIRST_BYTE * hello_bytes))
+            await one.gather()
+            assert one.hub.clients.admission.count == waiting
+
+            one.hub.clients.close_overdue(monotonic() + clients.IDLE_TIMEOUT)
+
+            assert one.hub.clients.admission.count == 0
 
 
 @pytest.mark.ci
