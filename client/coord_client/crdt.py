@@ -17,8 +17,8 @@ would create a znode raises `ApiError`.
 
 If the client was opened with `read_only=True`, these objects keep working during quorum loss. The servers merge all
 writes as soon as they can reach each other. Until then, a read may lack writes that other servers have accepted.
-When the quorum is lost, calls pause for a few seconds. They pause for up to the session timeout if the session owns a
-lock or an ephemeral znode, or has an ordinary write in flight.
+When the quorum is lost, calls pause for a few seconds, or longer behind a load balancer. They pause for up to about the
+session timeout if the session owns a lock or an ephemeral znode, or has an ordinary write in flight.
 
 If a reply is lost, the write is sent again, and still takes effect only once. Its result is unknown only if no server
 can be reached within the client's `retry_timeout`. The exception is `CrdtRegister.write`, which is not idempotent and

@@ -1,34 +1,67 @@
 """Moves a client with `read_only=True` between the servers with a quorum and the servers without one.
 
-While the client has no connection, gets no replies, or is at a read-only server, it probes all servers:
+- At a read-only server, the client probes one other server at a time, and moves as soon as it finds a quorum.
+- A client that is not being served gives up its session if two rounds of probes find no quorum, because a read-only
+  server accepts only clients without a session. It does so only if the session owns nothing. Any other session is kept
+  until its deadline (`Handshake.build_hello`).
+- Back at a quorum, the client closes the sessions that it has given up.
 
-- If a server has a quorum, the client leaves its read-only server. A real session is left to the ordinary failover.
-- If no server has reported a quorum for `GIVE_UP_AFTER`, a client that is not being served gives up its session,
-  because a read-only server accepts only clients without one. It does so only if the session owns nothing. Any other
-  session is kept until its deadline (`Handshake.build_hello`).
+Each probe costs a server a TLS handshake, and all clients probe in the same outage, so probes must be rare.
 
 The read-only server tells whether the session owns a znode, so it does not matter which recipe has created the znode.
 That server may lag behind, so `Session.is_dispensable` checks that it has applied the session's writes.
 """
 
-from math import inf
+from itertools import count, cycle
 from typing import Final
 
 import anyio
 
+from coord_client._session.abandoned import close_abandoned
 from coord_client._session.connector import Endpoint
-from coord_client._session.probes import PROBE_TIMEOUT, probe
-from coord_client._session.request import Request
+from coord_client._session.probes import probe
+from coord_client._session.quorum_search import BALANCER_SAMPLES, MIN_CLUSTER_SIZE
+from coord_client._session.request import RequestState
 from coord_client._session.session import Session
+from coord_client._session.transport import Transport
 
-GIVE_UP_AFTER: Final = PROBE_TIMEOUT  # seconds; even a distant server with a quorum has answered by then
-STALLED_AFTER: Final = 0.5  # seconds between two checks whether the oldest request is still unanswered
+CHECK_EVERY: Final = 0.5  # seconds between two checks of the client's own state
+STALLED_AFTER: Final = 1.0  # seconds; most failovers are shorter, and so cause no probe
+PATIENCE_DECAY: Final = 0.99  # factor for each check, which halves the patience in 35 s
+
+GIVE_UP_AFTER: Final = 2.0  # seconds between the two rounds without a quorum; an election is shorter
+MAX_ROUND_PAUSE: Final = 16.0  # seconds; the ordinary connection attempts continue between the rounds
+
+PROBE_ALL_WITHIN: Final = 3.6  # seconds in which a client at a read-only server probes each other server
+MAX_PROBE_PAUSE: Final = 1.2  # seconds; an ordinary client makes its connection attempts at about this pace
 DRAIN_TIMEOUT: Final = 2.0  # seconds for the last replies of a read-only server
 
-# Seconds between two rounds of probes. The early rounds are frequent, to reach each server behind a load balancer.
-FIRST_PAUSE: Final = 0.2
-PAUSE_GROWTH: Final = 1.1
-MAX_PAUSE: Final = 2.0
+
+class _Wait:
+    """The client's wait for the connection, or for the oldest reply, that is missing when this object is created."""
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._connections = session.connections
+        self._request = None if session.transport is None else session.transport.connection.oldest_pending
+        self.began_at = anyio.current_time()
+
+    @property
+    def is_over(self) -> bool:
+        if self._session.connections != self._connections:
+            return True
+        if self._request is None:
+            return self._session.transport is not None
+        return self._request.state is RequestState.ANSWERED
+
+    async def lasts_until(self, time: float) -> bool:
+        """Sleep until `time`, or until the wait is over. Return whether the client is still waiting."""
+        while not self.is_over:
+            next_check_at = anyio.current_time() + CHECK_EVERY
+            await anyio.sleep_until(min(time, next_check_at))
+            if time <= next_check_at:
+                break
+        return not self.is_over
 
 
 class Availability:
@@ -36,85 +69,114 @@ class Availability:
 
     def __init__(self, session: Session) -> None:
         self._session = session
-        self._oldest_request: Request | None = None
-        """Request that had waited longest for its reply before the latest pause."""
+        self._patience = 0.0
+        """Seconds for which a missing reply causes no probe, because recent replies were slow too."""
 
     async def run(self) -> None:
         """Search for a better server whenever the client lacks full service."""
+        session = self._session
+        session.start_soon(self._keep_closing_abandoned)
         while True:
-            await self._pause(STALLED_AFTER)
-            if self._should_search():
-                endpoint = await self._search()
-                if endpoint is not None:
-                    await self._move_to_quorum(endpoint)
+            await anyio.sleep(CHECK_EVERY)
+            self._patience *= PATIENCE_DECAY
+            if session.is_read_only:
+                if session.transport is not None:
+                    await self._probe_in_turn(session.transport)
+            elif session.has_extensions:  # a ZooKeeper would resume the session for a probe
+                await self._wait_for_service()
 
-    async def _pause(self, seconds: float) -> None:
-        transport = self._session.transport
-        oldest_request = None if transport is None else transport.connection.oldest_pending
-        await anyio.sleep(seconds)
-        self._oldest_request = oldest_request
-
-    def _is_stalled(self) -> bool:
-        """Return whether the client has no connection, or a request has been unanswered for a whole pause."""
-        transport = self._session.transport
-        if transport is None:
-            return True
-        return self._oldest_request is not None and self._oldest_request is transport.connection.oldest_pending
-
-    def _should_search(self) -> bool:
+    async def _keep_closing_abandoned(self) -> None:
         session = self._session
-        if session.is_read_only:
-            return True
-        return session.has_extensions and session.handshake.accepts_read_only and self._is_stalled()
+        while not session.is_closed:
+            if session.handshake.abandoned:
+                await close_abandoned(session)
+                await anyio.sleep(CHECK_EVERY)
+            else:
+                await session.states.wait_changed()
 
-    async def _search(self) -> Endpoint | None:
-        """Probe until a server has a quorum, and return that server. Return None if the search is no longer needed."""
-        session = self._session
-        found: Endpoint | None = None
-        give_up_at = inf
-        heard_at = -inf
-        pause = FIRST_PAUSE
-
-        async def ask(endpoint: Endpoint) -> None:
-            nonlocal found, give_up_at, heard_at
-            session_id = session.session_id
-            if session.has_extensions:
-                answer = await probe(endpoint, session.options, session_id, session.lifetime.password)
-            else:  # the last server was a ZooKeeper, which would try to resume the session
-                answer = await probe(endpoint, session.options)
-            if answer is None or found is not None or session.session_id != session_id:
-                return
-
-            # Time in which the client was cut off or paused says nothing about the quorum.
-            now = anyio.current_time()
-            has_missed_a_round = now > heard_at + pause + STALLED_AFTER
-            if not self._is_stalled() or has_missed_a_round:
-                give_up_at = now + GIVE_UP_AFTER
-            heard_at = now
-
-            if answer.has_quorum(session.lineage.cluster):
-                found = endpoint
-                tasks.cancel_scope.cancel()
-            elif now >= give_up_at and session.is_dispensable(answer.handshake):
-                session.give_up(endpoint, answer.handshake)
-                tasks.cancel_scope.cancel()
-
-        async with anyio.create_task_group() as tasks:
-            while self._should_search():
-                for endpoint in await session.connector.list_endpoints():
-                    tasks.start_soon(ask, endpoint)  # a silent server must not delay the next round
-                await self._pause(pause)
-                pause = min(pause * PAUSE_GROWTH, MAX_PAUSE)
-            tasks.cancel_scope.cancel()
-        return found
-
-    async def _move_to_quorum(self, endpoint: Endpoint) -> None:
-        """Leave a read-only server. Wait for its replies first, because it remembers no outcomes of writes."""
+    async def _wait_for_service(self) -> None:
+        """Wait for a missing connection or reply, and ask for a quorum if that takes unusually long."""
         session = self._session
         transport = session.transport
-        if transport is None or not session.is_read_only:
+        wait = _Wait(session)
+        if not await wait.lasts_until(wait.began_at + STALLED_AFTER):
             return
-        await transport.drain(DRAIN_TIMEOUT)
+
+        while not wait.is_over:
+            may_be_slow = session.transport is not None and anyio.current_time() < wait.began_at + self._patience
+            if not may_be_slow:
+                await self._give_up_if_no_quorum(wait)
+            await wait.lasts_until(anyio.current_time() + CHECK_EVERY)
+
+        if transport is not None and transport is session.transport:  # the server was merely slow
+            waited = anyio.current_time() - wait.began_at
+            self._patience = max(self._patience, 2 * waited)
+
+    async def _give_up_if_no_quorum(self, wait: _Wait) -> None:
+        """Give up a dispensable session if two rounds in a row find no quorum. One round may meet an election."""
+        session = self._session
+        session_id = session.session_id
+        lacked_quorum = False
+        backoff = STALLED_AFTER
+        while not wait.is_over and session.may_be_dispensable and anyio.current_time() < session.deadline:
+            began_at = anyio.current_time()
+            samples = BALANCER_SAMPLES if lacked_quorum else BALANCER_SAMPLES // 2  # a first round ends no session
+            answers = await session.quorum_search.probe_all(samples, session_id, session.lifetime.password)
+            if wait.is_over or session.session_id != session_id:
+                return
+
+            if not answers.lacks_quorum:
+                await wait.lasts_until(began_at + backoff)
+                backoff = min(2 * backoff, MAX_ROUND_PAUSE)
+            elif not lacked_quorum:
+                await wait.lasts_until(began_at + GIVE_UP_AFTER)
+            else:
+                for endpoint, answer in answers.without_quorum:
+                    if session.is_dispensable(answer):
+                        session.give_up(endpoint, answer)
+                        return
+                await self._wait_until_dispensable(wait, [endpoint for endpoint, _ in answers.without_quorum])
+            lacked_quorum = answers.lacks_quorum
+
+    async def _wait_until_dispensable(self, wait: _Wait, endpoints: list[Endpoint]) -> None:
+        """Probe single servers while the session owns a znode, or their read-only mode has not begun."""
+        session = self._session
+        pause = STALLED_AFTER
+        for endpoint in cycle(endpoints):
+            if not await wait.lasts_until(anyio.current_time() + pause):
+                return
+            answer = await probe(endpoint, session.options, session.session_id, session.lifetime.password)
+            if answer is not None and session.is_dispensable(answer.handshake):
+                return
+            pause = min(2 * pause, MAX_ROUND_PAUSE)
+
+    async def _probe_in_turn(self, transport: Transport) -> None:
+        """Probe one server after the other, until the connection to a read-only server has ended."""
+        session = self._session
+        for number in count():
+            endpoints = await self._list_other_servers(transport)
+            if not endpoints or transport is not session.transport:
+                return
+            # A silent server must not delay the next probe.
+            session.start_soon(self._move_if_quorum, transport, endpoints[number % len(endpoints)])
+            await anyio.sleep(min(PROBE_ALL_WITHIN / len(endpoints), MAX_PROBE_PAUSE))
+
+    async def _list_other_servers(self, transport: Transport) -> list[Endpoint]:
+        """Return the servers to probe. The client's own server closes the connection as soon as it has a quorum."""
+        endpoints = await self._session.connector.list_endpoints()
+        own = [endpoint for endpoint in endpoints if endpoint.address == transport.address]
+        if len(own) == 1 and len(endpoints) >= MIN_CLUSTER_SIZE:  # otherwise the address may lead to other servers
+            endpoints.remove(own[0])
+        return endpoints
+
+    async def _move_if_quorum(self, transport: Transport, endpoint: Endpoint) -> None:
+        """Leave a read-only server if `endpoint` has a quorum."""
+        session = self._session
+        answer = await probe(endpoint, session.options)
+        if answer is None or not answer.has_quorum(session.lineage.cluster) or transport.connection.is_draining:
+            return
+
+        await transport.drain(DRAIN_TIMEOUT)  # a read-only server remembers no outcomes of writes
         if transport is session.transport:
-            session.prefer_quorum(endpoint)
+            session.quorum_search.prefer(endpoint)
             await session.move_to(endpoint.address)

@@ -11,12 +11,15 @@ A step that fails raises `ConnectionLost`, and the `Connector` then tries the ne
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import dataclass
 from functools import partial
 from math import inf
 from typing import Final, Protocol
 
 import anyio
 
+from coord_client._grants.grant import GrantState
+from coord_client._grants.registry import Grants
 from coord_client._runtime.logs import log
 from coord_client._session.connection import NO_SESSION, Connected, ConnectionPhase, Expired, Hello
 from coord_client._session.host_provider import HostProvider
@@ -43,8 +46,22 @@ _REFUSED_CERTIFICATE: Final = (
 )
 
 
+@dataclass(slots=True)
+class AbandonedSession:
+    """A session that the client has given up, and that may still exist on the servers."""
+
+    hello: Hello
+    """Handshake that resumes the session."""
+    grants: tuple[GrantState, ...]
+    """Grants that were lost with the session. Their holders may still be running."""
+    failed_attempts: int = 0
+    """Number of failed attempts to close the session."""
+
+
 class HandshakeOwner(Protocol):
     """The part of `Session` that a handshake uses."""
+
+    grants: Grants
 
     @property
     def lineage(self) -> Lineage:
@@ -88,6 +105,8 @@ class Handshake:
         """Whether the next connection may be to a server without a quorum."""
         self.needs_quorum_until = -inf
         """Time until which servers without a quorum are not accepted, because another server has reported a quorum."""
+        self.abandoned: dict[int, AbandonedSession] = {}
+        """Sessions of the current lineage that the client has yet to close, by their ids."""
         self.answer: Connected | None = None
         """The server's answer to the latest successful handshake; None before the first connection."""
         self.refusal: CoordError | None = None
@@ -101,7 +120,7 @@ class Handshake:
         if accepts_read_only and lifetime.session_id != NO_SESSION and may_have_expired:
             # Only a quorum can tell whether the session is alive, and a server without one accepts only new sessions.
             await cancel_others()  # an earlier attempt must not resume the session after this
-            self._owner.expire()
+            self.abandon_session()
 
         # A restored ZooKeeper would never answer a client that has seen a higher zxid. After the session's deadline,
         # the client therefore sends 0, and `_compare_zookeeper_zxid` makes the comparison instead.
@@ -115,6 +134,17 @@ class Handshake:
             is_status_only=self._options.is_status_only,
             name=self._options.handshake_name,
         )
+
+    def abandon_session(self) -> None:
+        """Treat the session as expired, and remember to close it. A read-only session needs no closing."""
+        answer = self.answer
+        has_session = self._lifetime.session_id != NO_SESSION and not self._options.is_status_only
+        if has_session and answer is not None and not answer.is_read_only:
+            # A server that was rolled back to before this zxid refuses the handshake.
+            zxid = self._owner.lineage.zxid
+            hello = Hello(answer.timeout, answer.session_id, answer.password, last_zxid=zxid)
+            self.abandoned[answer.session_id] = AbandonedSession(hello, tuple(self._owner.grants.held))
+        self._owner.expire()
 
     async def perform(self, transport: Transport, cancel_others: OnAnswer) -> None:
         """Carry out the steps in the module's docstring. Also raises `AuthFailed` and the errors of the stream."""
@@ -134,7 +164,7 @@ class Handshake:
         self._lifetime.on_connected(answer)
         self._lifetime.on_confirmed(connection.confirmed_at)
 
-        await self._log_in(transport)
+        await self.log_in(transport)
 
         is_zookeeper_with_quorum = not answer.extensions and not answer.is_read_only
         if is_zookeeper_with_quorum and connection.last_zxid < self._owner.lineage.zxid:
@@ -223,12 +253,13 @@ class Handshake:
 
         message = f"the cluster was restored or replaced: {reason}; earlier writes may be lost, so read the data again"
         log.warning("%s: %s", transport.address, message)
+        self.abandoned.clear()  # their ids may now belong to other clients
         self._owner.expire(reset=message)
         raise ConnectionLost("the cluster was restored or replaced")
 
     # The login
 
-    async def _log_in(self, transport: Transport) -> None:
+    async def log_in(self, transport: Transport) -> None:
         """Carry out the SASL logins, and queue the other credentials."""
         if self._options.renewable_auth is not None:
             await self._renew_credentials(self._options.renewable_auth)
