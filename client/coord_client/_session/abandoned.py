@@ -64,9 +64,9 @@ async def _is_gone(session: Session, session_id: int) -> bool:
     """Return whether the current connection shows that an abandoned session no longer exists.
 
     If all disks were rolled back and the zxids have caught up, the lineage looks intact, although another client may
-    have got the same session id and password. The name of the session reveals that, unless ACLs hide the name.
+    have got the same session id and password. The name of the session reveals that, if it differs and is visible.
     """
-    if session_id == session.session_id:
+    if session_id == session.session_id:  # this client has got the same id again
         return True
     if not session.has_extensions:  # ZooKeeper's session ids contain the server's start time, so they are not reused
         return False
@@ -112,5 +112,5 @@ async def _try_to_close(session: Session, hello: Hello, address: Address) -> boo
             if connection.phase is ConnectionPhase.OPEN:
                 request = Request(OpCode.CLOSE_SESSION, b"")
                 await transport.ask(request)
-                return request.state is RequestState.ANSWERED
+                return request.state is RequestState.ANSWERED and not request.err
     return False

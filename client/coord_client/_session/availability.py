@@ -116,11 +116,11 @@ class Availability:
         """Give up a dispensable session if two rounds in a row find no quorum. One round may meet an election."""
         session = self._session
         session_id = session.session_id
-        lacked_quorum = False
+        is_second_round = False
         backoff = STALLED_AFTER
         while not wait.is_over and session.may_be_dispensable and anyio.current_time() < session.deadline:
             began_at = anyio.current_time()
-            samples = BALANCER_SAMPLES if lacked_quorum else BALANCER_SAMPLES // 2  # a first round ends no session
+            samples = BALANCER_SAMPLES if is_second_round else BALANCER_SAMPLES // 2  # a first round ends no session
             answers = await session.quorum_search.probe_all(samples, session_id, session.lifetime.password)
             if wait.is_over or session.session_id != session_id:
                 return
@@ -128,15 +128,15 @@ class Availability:
             if not answers.lacks_quorum:
                 await wait.lasts_until(began_at + backoff)
                 backoff = min(2 * backoff, MAX_ROUND_PAUSE)
-            elif not lacked_quorum:
-                await wait.lasts_until(began_at + GIVE_UP_AFTER)
+            elif not is_second_round:
+                await wait.lasts_until(answers.last_answer_at + GIVE_UP_AFTER)
             else:
                 for endpoint, answer in answers.without_quorum:
                     if session.is_dispensable(answer):
                         session.give_up(endpoint, answer)
                         return
                 await self._wait_until_dispensable(wait, [endpoint for endpoint, _ in answers.without_quorum])
-            lacked_quorum = answers.lacks_quorum
+            is_second_round = answers.lacks_quorum
 
     async def _wait_until_dispensable(self, wait: _Wait, endpoints: list[Endpoint]) -> None:
         """Probe single servers while the session owns a znode, or their read-only mode has not begun."""

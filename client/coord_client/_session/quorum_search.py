@@ -43,6 +43,7 @@ class ProbeRound:
 
     with_quorum: Endpoint | None = None
     without_quorum: list[tuple[Endpoint, Connected]] = field(default_factory=list)
+    last_answer_at: float = -inf
 
     @property
     def lacks_quorum(self) -> bool:
@@ -56,7 +57,7 @@ class QuorumSearch:
     def __init__(self, owner: SearchOwner) -> None:
         self._owner = owner
         self._lacked_quorum_at = -inf
-        """End of the latest round that found no quorum."""
+        """End of the latest round, if it found no quorum."""
 
     async def connect(self, connect_to_any: Callable[[], Awaitable[Transport]], round_timeout: float) -> Transport:
         """Return a new connection. Use a read-only server only after a round of probes has found no quorum."""
@@ -98,6 +99,7 @@ class QuorumSearch:
             answer = await probe(endpoint, owner.options, session_id, password)
             if answer is None:
                 return
+            answers.last_answer_at = anyio.current_time()
             if answer.has_quorum(owner.lineage.cluster):
                 answers.with_quorum = endpoint
                 tasks.cancel_scope.cancel()
@@ -108,6 +110,5 @@ class QuorumSearch:
             for endpoint in endpoints:
                 tasks.start_soon(ask, endpoint)
 
-        if answers.lacks_quorum:
-            self._lacked_quorum_at = anyio.current_time()
+        self._lacked_quorum_at = anyio.current_time() if answers.lacks_quorum else -inf
         return answers
