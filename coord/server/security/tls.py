@@ -172,6 +172,17 @@ StartTls = Callable[[bool], TlsConnection]
 """Function that creates a member's end of TLS for one connection. The argument is True for the acceptor's end."""
 
 
+def announces_more(data: bytes) -> bool:
+    """Return whether `data` is the header of a record, followed by less than the announced content.
+
+    >>> announces_more(bytes([22, 3, 1, 0, 2, 7])), announces_more(bytes([22, 3, 1, 0, 2, 7, 7]))
+    (True, False)
+    """
+    announced = int.from_bytes(data[3:5])
+    received = len(data[5:])
+    return received < announced <= _PIECE_BYTES
+
+
 def _split_into_pieces(data: bytes) -> Iterable[bytes | memoryview]:
     """Split data into pieces of at most `_PIECE_BYTES`, without copying it."""
     if len(data) <= _PIECE_BYTES:

@@ -413,6 +413,19 @@ async def test_newest_hello_is_answered_first(authority: Authority, certificates
                 await one.gather()
 
 
+async def test_split_hello_is_begun_only_when_it_is_complete(authority: Authority, certificates: Certificates) -> None:
+    hello = client_hello(authority)
+    async with listening_hub(certificates) as one:
+        with one.client() as sock:
+            sock.sendall(hello[:100])
+            await one.gather()
+            assert [client.tls for client in one.hub.clients] == [None]
+
+            sock.sendall(hello[100:])
+
+            assert await while_it_serves(one, partial(sock.recv, 1)) == FIRST_BYTE
+
+
 async def test_client_that_has_given_up_costs_no_handshake(authority: Authority, certificates: Certificates) -> None:
     async with listening_hub(certificates) as one:
         with ExitStack() as cleanup:
