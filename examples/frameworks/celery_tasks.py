@@ -14,9 +14,20 @@ from uuid import uuid4
 
 from celery import Celery, Task
 
-from coord_client.sync import Client, Create, LockLost, WaitTimeout, connect
+from coord_client.sync import (
+    Client,
+    ConnectionLost,
+    Create,
+    LockLost,
+    OperationTimeout,
+    SessionExpired,
+    WaitTimeout,
+    connect,
+)
 
 app = Celery("reports")
+
+TEMPORARY_ERRORS = (WaitTimeout, LockLost, ConnectionLost, OperationTimeout, SessionExpired)
 
 
 # Both are keyed by process id, because a forked process must not use its parent's client or lock.
@@ -58,10 +69,17 @@ def enqueue_export(customer: int) -> str | None:
     return task_id
 
 
-@app.task(bind=True, throws=(LockLost,))
+@app.task(bind=True, acks_late=True, autoretry_for=TEMPORARY_ERRORS, max_retries=None, retry_backoff=True)
 def export(task: Task, customer: int) -> None:
     client = get_client()
     client.ensure_path("/exports")
+    result = f"/exports/{task.request.id}"
+    if client.exists(result):
+        return
+
+    # An earlier attempt may have used up the lease. Do not wait: the holder's task may be queued behind this one.
     lease = client.lock(f"/locks/exports/{customer}").lease(task.request.id)
+    lease.acquire(ttl=60, timeout=0)
     with lease.take_over() as held:
-        client.transaction(held.fence(), Create(f"/exports/{task.request.id}", b"done"))
+        if client.exists(result) is None:  # a second delivery may have finished meanwhile
+            client.transaction(held.fence(), Create(result, b"done"))

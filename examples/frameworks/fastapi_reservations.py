@@ -6,6 +6,8 @@
     curl -X POST "127.0.0.1:8000/devices/7/renew?booking=$booking"
     curl -X POST "127.0.0.1:8000/devices/7/return?booking=$booking"
 
+A reservation lasts 15 minutes. Renew it every 5 minutes, because a renewal can take as long as the session timeout.
+
 The caller chooses the booking's id, so it can repeat a request whose response was lost. The id is not a secret: a real
 service must also check that the booking belongs to the caller.
 """

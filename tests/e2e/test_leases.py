@@ -9,9 +9,10 @@ import signal
 import socket
 import subprocess
 import sys
+import textwrap
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from uuid import uuid4
 
@@ -22,10 +23,11 @@ import coord_client
 from coord import Cluster
 from coord.admin import Admin
 from coord_client.sync import Client, connect
-from tests.docs.reader import LEASES_GUIDE, run, shell_blocks, shell_environment
+from tests.docs.reader import LEASES_GUIDE, examples_in, run, shell_blocks, shell_environment
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.e2e.frameworks import EXAMPLES, configure_broker, post, running
 from tests.e2e.kazoo_clients import client_of
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.ci]
 
@@ -130,8 +132,7 @@ def celery_task(client: Client) -> Iterator[None]:
     deliver_again = f"export.apply_async([7], task_id={task_id!r})"
     assert call_producer(f"{deliver_again}\nprint(enqueue_export(7))") == "None"
     with running("celery -A celery_tasks worker --pool prefork -c 2 -l INFO", stop=signal.SIGKILL) as until:
-        until(lambda: "succeeded" in Path("log").read_text())
-        until(lambda: "LockLost" in Path("log").read_text())
+        until(lambda: Path("log").read_text().count("succeeded") == 2)
     assert read_owners(client, "/locks/exports/7") == []
     assert client.get_children("/exports") == [task_id]
 
@@ -164,6 +165,67 @@ def test_four_jobs_survive_a_leader_kill_and_a_restart_from_snapshots(
     with connect() as client, pipeline(client), reboots(client), reservation(), celery_task(client):
         restart_from_snapshots(coord_cluster)
         coord_cluster.kill(coord_cluster.leader())
+
+
+@pytest.mark.needs("ci group")
+def test_celery_task_without_its_lease_is_retried_and_blocks_no_worker(
+    coord_address: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The only worker gets the first task while the lock belongs to the second task, which is queued behind it."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("COORD_SERVERS", coord_address)
+    monkeypatch.setenv("PYTHONPATH", str(EXAMPLES), prepend=os.pathsep)
+    configure_broker(monkeypatch)
+    with connect() as client:
+        first = call_producer("print(enqueue_export(8))")
+        with client.lock("/locks/exports/8").lease(first).take_over():
+            pass  # an attempt that has failed
+        second = call_producer("print(enqueue_export(8))")
+
+        with running("celery -A celery_tasks worker --pool prefork -c 1 -l INFO", stop=signal.SIGKILL) as until:
+            until(lambda: Path("log").read_text().count("succeeded") == 2)
+
+        assert f"[{first}] retry" in Path("log").read_text()
+        assert set(client.get_children("/exports")) == {first, second}
+        assert read_owners(client, "/locks/exports/8") == []
+
+
+PRIMARY = """
+import asyncio, sys, coord_client
+async def main(servers, name):
+    address = name.encode()
+    async with coord_client.connect(servers, name=name) as client:
+{example}
+asyncio.run(main(*sys.argv[1:]))
+"""
+
+
+def test_published_address_follows_the_leadership(coord_address: str) -> None:
+    [example] = [found for found in examples_in("coord/docs/guides/elections.md") if "register(" in found.text]
+    program = PRIMARY.format(example=textwrap.indent(example.text, " " * 8))
+    with connect(coord_address) as client, client.replicated("/services/db") as services, ExitStack() as cleanup:
+        election = client.election("/elections/db")
+        candidates: dict[str, subprocess.Popen[bytes]] = {}
+        for name in "ab":
+            process = cleanup.enter_context(subprocess.Popen([sys.executable, "-c", program, coord_address, name]))
+            cleanup.callback(process.kill)
+            candidates[name] = process
+            wait_until(lambda: len(election.candidates()) == len(candidates))
+        wait_until(lambda: services.get("primary") == b"a")
+
+        # The frozen leader's session and record outlive its leadership.
+        candidates["a"].send_signal(signal.SIGSTOP)
+        client.delete(election.candidates()[0].znode)
+        wait_until(lambda: services.get("primary") == b"b")
+        candidates["a"].send_signal(signal.SIGCONT)
+        wait_until(lambda: len(election.candidates()) == 2)
+        services.sync()
+        assert services["primary"] == b"b"
+
+        candidates["b"].terminate()
+        assert candidates["b"].wait(TEST_TIMEOUT) == 0
+        wait_until(lambda: services.get("primary") == b"a")
+        assert candidates["a"].poll() is None
 
 
 def test_kazoo_waiter_gets_the_lock_when_a_lease_expires(coord_cluster: Cluster) -> None:

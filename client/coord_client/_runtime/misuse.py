@@ -43,6 +43,20 @@ def async_only(kind: C) -> C:
     return kind
 
 
+def without_block(remedy: str) -> Callable[[C], C]:
+    """Class decorator for a class that looks like a context manager: `with` and `async with` raise a `TypeError`."""
+
+    def refuse(self: object, *error: object) -> NoReturn:
+        raise TypeError(f"{self!r} has no `with` block; {remedy}")
+
+    def decorate(kind: C) -> C:
+        for name in ("__enter__", "__exit__", "__aenter__", "__aexit__"):
+            setattr(kind, name, refuse)
+        return kind
+
+    return decorate
+
+
 def made_by(call: str) -> Callable[[C], C]:
     """Class decorator for a public class whose objects come from `call`. Its constructor takes only keywords.
 

@@ -89,6 +89,10 @@ class Election(Role[Leadership]):
     """A leader election, in which this client can be a candidate or an observer. `Client.election` returns it.
 
     A `with` block begins, and `acquire` returns, when this client has become the leader.
+
+    A znode from `create(ephemeral=True)` ends with the session, not with the leadership, so the next leader would get
+    `NodeExists`. To publish the leader's address, use it as the candidate's `name`, or call `Replicated.register` with
+    `fence=leadership.fence()` inside the leader's function.
     """
 
     def lease(self, owner: str) -> Lease[Leadership]:

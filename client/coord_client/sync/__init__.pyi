@@ -648,7 +648,11 @@ class Crdts:
 class Election(_Role[Leadership]):
     """A leader election, in which this client can be a candidate or an observer. `Client.election` returns it.
 
-    A `with` block begins, and `acquire` returns, when this client has become the leader."""
+    A `with` block begins, and `acquire` returns, when this client has become the leader.
+
+    A znode from `create(ephemeral=True)` ends with the session, not with the leadership, so the next leader would get
+    `NodeExists`. To publish the leader's address, use it as the candidate's `name`, or call `Replicated.register` with
+    `fence=leadership.fence()` inside the leader's function."""
 
     def lease(self, owner: str) -> Lease[Leadership]:
         """Return a handle that holds the leadership for a fixed time, even after this process has ended.
@@ -906,13 +910,10 @@ class Lease(Generic[H]):
 
     Each request needs READ, CREATE and DELETE on the lock's znode, and READ and WRITE on the holder's znode."""
 
-    def acquire(self, ttl: float) -> int:
+    def acquire(self, ttl: float, *, timeout: float | None = None) -> int:
         """Wait for the lock, and hold it for a fixed time. If the owner already has the lease, renew it.
 
-            token = client.lock("/deploy/staging", timeout=600).lease("pipeline-4812").acquire(ttl=1800)
-
-        The lock's `timeout` limits the wait. A request that may have got the lease is awaited like any other write,
-        even after that timeout.
+            token = client.lock("/deploy/staging").lease("pipeline-4812").acquire(ttl=1800, timeout=600)
 
         A call that fails or is cancelled may have succeeded. Repeat it, or call `release` if you abandon the job. After
         an expiry, this call begins a new lease, so the later steps of a job must call `renew` instead.
@@ -920,6 +921,8 @@ class Lease(Generic[H]):
         Arguments:
 
         - `ttl`: seconds to hold the lock, from 1 s to 366 days.
+        - `timeout`: seconds to wait; 0 for a try-lock, `math.inf` for no limit. The default, None, uses the lock's
+          timeout. A request that may have got the lease is awaited like any other write, even after the timeout.
 
         Returns the fencing token.
 
@@ -932,6 +935,8 @@ class Lease(Generic[H]):
 
     def renew(self, ttl: float) -> int:
         """Hold the lock for at least `ttl` seconds from now. A renewal never shortens the lease.
+
+        Renew while more than the session timeout remains, because the call can wait that long at a frozen server.
 
         Arguments:
 
@@ -980,7 +985,7 @@ class Lease(Generic[H]):
         Raises:
 
         - `LockLost`: the lease has ended.
-        - `NodeExists`: the znode already exists.
+        - `NodeExists`: the znode already exists, even if an earlier call with this lease has created it.
         - `NoNode`: its parent does not exist."""
 
     def take_over(self) -> AbstractContextManager[H]:
@@ -1933,6 +1938,8 @@ class _Role(_Lockable[H]):
         these errors, `OperationTimeout`, or the `LockLost` of any grant. `work` must therefore be able to start again
         at any point, even after it has returned just as the grant was lost. Work that is cancelled by `Grant.release`,
         or that returns None after that call, starts again too.
+
+        Catch the `LockLost` of a `Lease` inside `work`. That lease stays lost, so `work` would start again for ever.
 
         If a thread hangs past `max_hold`, it is abandoned, and its writes are refused. The client competes again after
         a pause, and calls `work` in a new thread.

@@ -1,12 +1,21 @@
 """Tests of acquiring, renewing and releasing leases."""
 
+from math import inf
 from typing import Any
 
 import anyio
 import pytest
 
 from coord_client import Leadership, Lock, Set
-from coord_protocol.errors import BadArguments, ExtensionUnavailable, LockLost, OperationTimeout, WaitTimeout
+from coord_client.sync import connect
+from coord_protocol.errors import (
+    BadArguments,
+    ExtensionUnavailable,
+    LockLost,
+    NodeExists,
+    OperationTimeout,
+    WaitTimeout,
+)
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_asyncio, on_both_backends
 from tests.client.inline_server import Action, InlineServer, Once
@@ -323,3 +332,43 @@ async def test_observers_see_a_leased_leader_once() -> None:
 
             tasks.start_soon(lead)
             assert await anext(leaders) is None
+
+
+@on_both_backends
+async def test_timeout_of_acquire_replaces_the_timeout_of_the_lock() -> None:
+    server = InlineServer()
+    async with server.expiring_in_time(), client_of(server) as client:
+        await client.lock("/lock").lease("ann").acquire(ttl=5)
+
+        with pytest.raises(WaitTimeout, match="within 2 s"):
+            await client.lock("/lock", timeout=100).lease("bob").acquire(ttl=60, timeout=2)
+        await client.lock("/lock", timeout=0).lease("bob").acquire(ttl=60, timeout=inf)
+
+
+async def test_block_on_a_lease_names_the_right_calls() -> None:
+    async with client_of(InlineServer()) as client:
+        lease: Any = client.lock("/lock").lease("ann")
+
+        with pytest.raises(TypeError, match=r"call acquire\(ttl\)"), lease:
+            pass
+        with pytest.raises(TypeError, match=r"call acquire\(ttl\)"):
+            async with lease:
+                pass
+
+
+def test_block_on_a_lease_names_the_right_calls_in_a_thread(coord_address: str) -> None:
+    with connect(coord_address) as client:
+        lease: Any = client.election("/leader").lease("ann")
+
+        with pytest.raises(TypeError, match=r"call acquire\(ttl\)"), lease:
+            pass
+
+
+async def test_repeated_create_fails() -> None:
+    async with client_of(InlineServer()) as client:
+        lease = client.lock("/lock").lease("ann")
+        await lease.acquire(ttl=60)
+        await lease.create("/key")
+
+        with pytest.raises(NodeExists):
+            await lease.create("/key")

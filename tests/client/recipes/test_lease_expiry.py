@@ -1,10 +1,13 @@
 """Tests of the time at which a lease ends."""
 
+from contextlib import nullcontext
+
 import anyio
 import pytest
 import trio
 
 import coord
+from coord.testing.sim.hosts import client_address_of
 from coord_client import Set
 from coord_protocol.errors import LockLost, OperationTimeout
 from coord_protocol.requests import OpCode
@@ -103,3 +106,19 @@ async def test_ttl_that_is_too_short_for_the_network_is_reported() -> None:
 
         with pytest.raises(OperationTimeout, match="use a longer ttl"):
             await client.lock("/lock").lease("ann").acquire(ttl=1)
+
+
+@pytest.mark.parametrize(("remaining", "is_kept"), [(10, True), (2, False)])
+async def test_renewal_at_a_frozen_server_needs_a_session_timeout(remaining: float, is_kept: bool) -> None:
+    async with coord.simulated() as world:
+        followers = {*world.servers} - {await world.wait_for_leader()}
+        client = await world.connect(servers=followers, session_timeout=10, prefer_near=False)
+        lease = client.lock("/lock").lease("ann")
+        await lease.acquire(ttl=remaining)
+        assert client.session.transport is not None
+        address = client.session.transport.address
+
+        world.pause(next(server for server in followers if client_address_of(server) == address))
+
+        with nullcontext() if is_kept else pytest.raises(LockLost):
+            await lease.renew(ttl=20)
