@@ -447,7 +447,7 @@ class ServerStatus:
     """Number of znodes."""
 
     state_bytes: int = 0
-    """Memory of all znodes and plain leases, as the limit of the state counts it."""
+    """Memory of all znodes and fixed-time leases, as the limit of the state counts it."""
 
     max_state_bytes: int = 0
     """Limit of `state_bytes`; 0 if the server does not report it."""

@@ -189,6 +189,21 @@ def test_user_without_operator_rights_is_told_what_is_hidden_or_refused(
 
 
 @pytest.mark.ci
+def test_showing_a_lease_by_path_needs_no_operator_rights(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    long = tmp_path / ("x" * 100)  # too long for the path of an operator socket
+    long.mkdir()
+    monkeypatch.setenv("TMPDIR", str(long))
+    with commands(tmp_path) as (shell, _):
+        acquire = ("lease", "acquire", "--owner=ann", "--ttl=1h")
+        shell.ask(*acquire, "/open")
+        shell.ask(*acquire, "/hidden", "--auth=digest:ci:secret", "--default-acl=auth::cdrwa")
+
+        assert shell.ask("lease", "revoke", "/open").code == 4
+        assert shell.ask("lease", "show", "/open", "--json").document["owner"] == "ann"
+        assert "ACLs hide" in shell.ask("lease", "show", "/hidden").stderr
+
+
+@pytest.mark.ci
 def test_session_of_an_operator_names_its_server(tmp_path: Path) -> None:
     """Warnings about a lost connection show this address."""
 

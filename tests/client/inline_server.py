@@ -247,7 +247,7 @@ class InlineServer:
 
     @property
     def leases(self) -> dict[int, Lease]:
-        """All plain leases, by id."""
+        """All fixed-time leases, by id."""
         return {id_: lease for id_, lease in self._world.leader.machine.leases.table.items() if not lease.is_session}
 
     @property

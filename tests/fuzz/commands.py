@@ -134,7 +134,7 @@ class Hostile:
 
 def made(hostile: Hostile, session: int, lease: int) -> bytes:
     """Return a command that a server might make from a client's request. Raises `MarshallingError` if it would not make
-    one. Some commands name a plain lease as their session, as only a faulty member can."""
+    one. Some commands name a fixed-time lease as their session, as only a faulty member can."""
     issuer: tuple[int, int] = hostile.pick([(session, session)] * 7 + [(lease, 0)])
     pick, version, number, text, path, data, acl = (
         hostile.pick,

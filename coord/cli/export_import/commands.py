@@ -53,6 +53,8 @@ def export(cluster: ClusterOptions, *, path: str, at: TypedMoment | None, acls: 
         coord export /config --at 2h > before.json
         coord import before.json --prune --reset-acls --dry-run
 
+    The import recreates TTL znodes as permanent znodes. Delete them with `coord rm`, so that heartbeats work again.
+
     Exits with 1 if the znode does not exist or is ephemeral, or if the history does not reach back to --at. Exits with
     4 if an ACL hides a part of the subtree.
     """
@@ -112,6 +114,8 @@ def import_(
 
     Changed ACLs are written first, or last if they only forbid writes. All other changes are made in one transaction,
     unless they exceed about 0.5 MB. If a larger import is interrupted, run it again.
+
+    TTL znodes are recreated as permanent znodes. Delete them with `coord rm`, so that heartbeats work again.
 
     To copy CRDT znodes, set their policy on the target first. They are written one by one, after the transaction.
 

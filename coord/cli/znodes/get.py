@@ -10,6 +10,7 @@ import click
 from coord.admin.requests import read_ttl_ms
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.exit_codes import checking_arguments
+from coord.cli.common.formatting import duration
 from coord.cli.common.parameters import Duration, Parsed, parse_zxid
 from coord.cli.common.time_options import TypedMoment, at_option, read_past
 from coord.cli.common.znode_documents import data_document, format_id, format_local_time, stat_document
@@ -156,7 +157,7 @@ def _show_stat(cluster: ClusterOptions, path: str, at: TypedMoment | None, *, as
     for row in _explain_stat(found):
         table.add_row(*row)
     if ttl_ms is not None:
-        table.add_row("ttl", f"{ttl_ms / 1000:.13g} s", "time without writes and children until the znode expires")
+        table.add_row("ttl", duration(ttl_ms / 1000), "time without writes and children until the znode expires")
     table.print()
 
 

@@ -12,6 +12,7 @@ import click
 from coord.admin import Admin
 from coord.admin.requests import read_ttl_ms
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
+from coord.cli.common.formatting import duration
 from coord.cli.common.lines import print_lines
 from coord.cli.common.tables import PlainTable
 from coord.cli.common.time_options import TypedMoment, at_option, read_past, resolve_moment
@@ -139,7 +140,7 @@ def _build_table(children: list[_Child]) -> PlainTable:
             continue
         owner = format_id(stat.ephemeral_owner) if stat.ephemeral_owner else "-"
         if ttl_ms is not None:
-            owner = f"ttl={ttl_ms / 1000:.13g}s"
+            owner = f"ttl={duration(ttl_ms / 1000)}"
         numbers = (str(stat.version), str(stat.data_length), str(stat.num_children))
         table.add_row(*numbers, owner, format_local_time(stat.mtime), name)
     return table

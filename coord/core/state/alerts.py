@@ -35,4 +35,11 @@ class WritesRefused(msgspec.Struct, frozen=True, gc=False):
     """The limit in bytes."""
 
 
-Alert = SoftQuotaPassed | CounterNearOverflow | WritesRefused
+class LeasesRefused(msgspec.Struct, frozen=True, gc=False):
+    """The memory for fixed-time leases, which all applications share, has no room for a new lease."""
+
+    reason: str
+    """The limit and the remedy."""
+
+
+Alert = SoftQuotaPassed | CounterNearOverflow | WritesRefused | LeasesRefused

@@ -40,7 +40,7 @@ from coord.core.replica.reporting.events import (
     SnapshotInstalled,
     SnapshotTaken,
 )
-from coord.core.state.alerts import CounterNearOverflow, SoftQuotaPassed, WritesRefused
+from coord.core.state.alerts import CounterNearOverflow, LeasesRefused, SoftQuotaPassed, WritesRefused
 from coord.core.state.log.feature_levels import FEATURE_LEVELS
 from coord.core.state.sessions.leases import EndedLease, EndReason
 from coord.server.configuration.settings import Settings
@@ -180,6 +180,8 @@ def _log_client_event(event: Event) -> None:
                 path,
                 limit,
             )
+        case LeasesRefused(reason):
+            log.warning("refusing new fixed-time leases: %s", reason)
         case CounterNearOverflow(path, what):
             log.warning(
                 "%s has used up half of its %s: after 2147483647 they do not fit into 32 bits; move the "

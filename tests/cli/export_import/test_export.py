@@ -47,6 +47,23 @@ def test_copy_has_the_same_data_and_acls(shell: Shell, client: Client) -> None:
     assert all(line.isprintable() for line in exported.lines)
 
 
+@pytest.mark.parametrize("option", ["--live", "--prune"])
+def test_heartbeat_works_again_after_its_imported_znode_is_deleted(coord_address: str, option: str) -> None:
+    shell = Shell(coord_address)
+    for path in "/app/kept", "/app/lost":
+        shell.ask("put", "-p", path, "ok", "--ttl", "600")
+    exported = shell.ask("export", "/app")
+    shell.ask("rm", "/app/lost")
+    shell.ask("import", "-", option, stdin=exported.stdout)
+    heartbeat = ("put", "/app/lost", "ok", "--ttl", "600")
+    assert shell.ask(*heartbeat).code == 1
+
+    shell.ask("rm", "/app/lost")
+
+    assert shell.ask(*heartbeat).code == 0
+    assert shell.ask("ls", "/app", "--long").text.count("ttl=10m00s") == 2
+
+
 def test_export_of_the_root_leaves_out_system_znodes_and_ephemeral_znodes(coord_address: str) -> None:
     with connect(coord_address) as client:
         client.create("/members/a", ephemeral=True, make_parents=True)

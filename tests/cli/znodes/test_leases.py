@@ -52,7 +52,7 @@ def test_separate_commands_acquire_renew_and_release_a_lease(shell: Shell) -> No
     assert shell.ask("lease", "list", "--json").document[0]["ttl_ms"] == 3_600_000
 
     assert shell.ask(*release) == Ended(0, b"", "")
-    assert shell.ask(*release) == Ended(0, b"", "note: 'run-1' has no lease on /staging\n")
+    assert shell.ask(*release) == Ended(0, b"", "note: 'run-1' has no fixed-time lease on /staging\n")
     assert shell.ask(*renew).code == 75
     assert int(acquire(shell, "run-2").text) > int(acquired.text)
     assert f"{int(acquired.text)} run-1 (lease)" in " ".join(shell.ask("history", "/staging").text.split())
@@ -179,6 +179,27 @@ def test_revoking_one_of_several_hidden_leases_needs_its_owner(shell: Shell) -> 
     assert (refused.code, revoked.code) == (1, 0)
     assert "choose one with --owner: 'a', 'b'" in refused.stderr
     assert list_owners(shell) == ["a"]
+
+
+def test_lease_is_shown_by_its_path_and_owner(shell: Shell) -> None:
+    for owner in "ab":
+        acquire(shell, owner, "--shared", path="/shop/staging")
+    shop = Shell(f"{shell.servers}/shop")
+
+    shown = shop.ask("lease", "show", "/staging", "--owner", "b", "--json").document
+
+    assert (shown["path"], shown["owner"], len(shown["znodes"])) == ("/staging", "b", 1)
+    assert "choose one with --owner" in shop.ask("lease", "show", "/staging").stderr
+    assert shop.ask("lease", "show", shown["id"], "--owner", "a").code == 2
+
+
+@pytest.mark.parametrize("command", ["list", "show /staging", "revoke /staging"])
+async def test_command_that_finds_no_fixed_time_lease_points_to_sessions(shell: Shell, command: str) -> None:
+    async with connect(shell.servers) as client, client.lock("/staging"):
+        ended = await run(shell, "lease", *command.split())
+
+    assert "fixed-time lease" in ended.stderr
+    assert "coord session list" in ended.stderr
 
 
 async def test_revoking_by_path_ends_no_session(shell: Shell) -> None:

@@ -182,11 +182,11 @@ def test_put_renews_a_ttl_that_the_tools_show(coord_address: str) -> None:
 
     assert shell.ask("put", "/alive/web", "two", "--ttl", "90.5").text == "1\n"
 
-    assert "ttl 90.5 s" in " ".join(shell.ask("get", "/alive/web", "--stat").text.split())
+    assert "ttl 1m30s" in " ".join(shell.ask("get", "/alive/web", "--stat").text.split())
     assert shell.ask("get", "/alive/web", "--stat", "--json").document["ttl_ms"] == 90_500
     assert shell.ask("get", "/alive/web", "--json").document["stat"]["ttl_ms"] == 90_500
     assert shell.ask("ls", "/alive", "--long", "--json").document[0]["ttl_ms"] == 90_500
-    assert "ttl=90.5s" in shell.ask("ls", "/alive", "--long").text
+    assert "ttl=1m30s" in shell.ask("ls", "/alive", "--long").text
 
 
 def test_json_of_all_commands_has_same_znode_fields(shell: Shell) -> None:

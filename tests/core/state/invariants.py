@@ -36,7 +36,7 @@ def check_invariants(machine: Machine) -> None:
     for path in znodes:
         assert machine.indexes.sizes.below(path) == measured.below(path), f"what is below {path} is counted wrongly"
     _check_leases(machine)
-    _check_plain_leases(machine)
+    _check_fixed_time_leases(machine)
 
 
 def _check_quotas(machine: Machine) -> None:
@@ -123,13 +123,13 @@ def _check_leases(machine: Machine) -> None:
             assert machine.znodes[path].owner == lease.id
 
 
-def _check_plain_leases(machine: Machine) -> None:
+def _check_fixed_time_leases(machine: Machine) -> None:
     leases = machine.leases
-    plain = [lease for lease in leases.table.values() if not lease.is_session]
+    fixed_time = [lease for lease in leases.table.values() if not lease.is_session]
     assert not leases.orphans
-    assert len(leases.by_owner) == len(plain)
-    assert list(leases._plain_deadlines) == sorted((lease.deadline_ms, lease.id) for lease in plain)
-    for lease in plain:
+    assert len(leases.by_owner) == len(fixed_time)
+    assert list(leases._fixed_time_deadlines) == sorted((lease.deadline_ms, lease.id) for lease in fixed_time)
+    for lease in fixed_time:
         assert leases.by_owner[lease.lock, lease.name] is lease
         assert lease.contender in lease.znodes, f"lease {lease.id} outlives its contender"
         contender = machine.indexes.contenders.find(lease.id, lease.contender[:-SEQUENCE_DIGITS])

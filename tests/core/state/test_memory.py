@@ -20,6 +20,7 @@ from coord.core.state.znodes import quotas
 from coord.core.state.znodes.acl import MAX_ID_LENGTH, SUPER
 from coord.core.state.znodes.quotas import parse_quota
 from coord.core.state.znodes.znode import Znode
+from coord.server.logs.event_lines import _log_client_event
 from coord_protocol.errors import Code
 from coord_protocol.leases import (
     MAX_OWNER_LENGTH,
@@ -295,7 +296,26 @@ def test_leases_take_at_most_a_quarter_of_the_state(world: MachineWorld, client:
 
     fill(world, client, OUTSIDE_OF_QUOTAS["leases"][1])
 
-    assert LIMIT // 5 < world.machine.leases.plain_bytes <= LIMIT // 4
+    assert LIMIT // 5 < world.machine.leases.fixed_time_bytes <= LIMIT // 4
+
+
+@pytest.mark.parametrize(
+    ("constant", "named"),
+    [("lease_operations.LEASES_SHARE", "limits.max_state_bytes"), ("leases.MAX_LEASES_BYTES", "MAX_LEASES_BYTES")],
+)
+def test_refused_leases_are_logged_once_a_minute(
+    world: MachineWorld, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, constant: str, named: str
+) -> None:
+    monkeypatch.setattr(f"coord.core.state.sessions.{constant}", 0)
+
+    for _ in range(4):
+        assert world.session().acquire() == Code.QUOTA_EXCEEDED
+        world.pass_time(30_000)
+    for alert in world.machine.indexes.take_alerts():
+        _log_client_event(alert)
+
+    assert len(caplog.messages) == caplog.text.count("refusing new fixed-time leases") == 2
+    assert named in caplog.text
 
 
 def test_lease_and_tree_share_their_paths_after_a_snapshot(world: MachineWorld, client: Client) -> None:

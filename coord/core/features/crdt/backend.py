@@ -362,7 +362,7 @@ class CrdtBackend(Backend, Subsystem):
         is_new = not view.exists(path)
         znodes = 1 if is_new else 0
         overhead = view.count_overhead(path) if is_new else 0
-        if machine.tree.refuses(path, machine.leases.plain_bytes, znodes, added, overhead, view.sizes, replaced):
+        if machine.tree.refuses(path, machine.leases.fixed_time_bytes, znodes, added, overhead, view.sizes, replaced):
             raise RequestRefused(Code.QUOTA_EXCEEDED, machine.tree.refusal)
 
     def _check_siblings(self, texts: list[bytes]) -> None:

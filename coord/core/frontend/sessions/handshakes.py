@@ -256,7 +256,7 @@ class Handshakes:
     def _accept_with_session(self, connection: Connection, session: Lease, proposed_at: float) -> None:
         """Answer a handshake. `proposed_at`: time of the command that has created or attached the session."""
         assert connection.phase is Phase.ATTACHING, "a connection is attached once"
-        assert session.is_session, "a plain lease has no connection"
+        assert session.is_session, "a fixed-time lease has no connection"
         caller = connection.caller
         liveness = connection.liveness
         by_session = self._connections.by_session

@@ -41,7 +41,7 @@ A new leader and a rebuild continue at the lease clock of the last entry, so the
 and each TTL."""
 
 MAX_UNRECORDED_LEASE_MS: Final = 1000
-"""Replaces `MAX_UNRECORDED_MS` while plain leases exist, because other clients may be waiting for their locks."""
+"""Replaces `MAX_UNRECORDED_MS` while fixed-time leases exist, because other clients may be waiting for their locks."""
 
 
 class Proposer:

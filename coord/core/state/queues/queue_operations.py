@@ -245,7 +245,7 @@ def _has_room(transaction: Transaction, path: str, acl: Acl) -> bool:
     overhead = count_overhead(path, acl)
     if overhead <= OVERHEAD_BYTES_PER_ZNODE:
         return True
-    return not transaction.tree.refuses(path, transaction.leases.plain_bytes, overhead_bytes=overhead)
+    return not transaction.tree.refuses(path, transaction.leases.fixed_time_bytes, overhead_bytes=overhead)
 
 
 def _encode_text(transaction: Transaction, path: str, text: str) -> bytes:
@@ -253,7 +253,7 @@ def _encode_text(transaction: Transaction, path: str, text: str) -> bytes:
     data = text.encode()
     if len(data) <= SHORT_TEXT_BYTES:
         return data
-    if transaction.tree.refuses(path, transaction.leases.plain_bytes, data_bytes=len(data)):
+    if transaction.tree.refuses(path, transaction.leases.fixed_time_bytes, data_bytes=len(data)):
         return data[:SHORT_TEXT_BYTES].decode(errors="ignore").encode()
     return data
 
@@ -311,7 +311,7 @@ def _add_moved(transaction: Transaction, source: str, path: str, item: Znode) ->
     enters_quota = quotas is not None and set(quotas.containing(target)) - set(quotas.containing(source))
     data_bytes = len(item.data or b"")
     overhead_bytes = count_overhead(path, item.acl)
-    if enters_quota and tree.refuses(path, transaction.leases.plain_bytes, 1, data_bytes, overhead_bytes):
+    if enters_quota and tree.refuses(path, transaction.leases.fixed_time_bytes, 1, data_bytes, overhead_bytes):
         return Code.QUOTA_EXCEEDED
 
     transaction.add(path, item.data, item.acl)

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
+from coord.core.state.alerts import LeasesRefused
 from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log.command_bodies import requested_acl
 from coord.core.state.log.commands import EPHEMERAL, SEQUENTIAL
@@ -27,13 +28,11 @@ if TYPE_CHECKING:
     from coord.core.state.machine import Machine
 
 LEASES_SHARE: Final = 1 / 4
-"""Fraction of the limit of the state (`Tree.max_bytes`) that plain leases may fill."""
+"""Fraction of the limit of the state (`Tree.max_bytes`) that fixed-time leases may fill."""
 
 _ON_LOCK: Final = (READ, CREATE, DELETE)
 _ON_CONTENDER: Final = (READ, WRITE)
 """The permissions that each command for a lease needs."""
-
-_REVOKE_LEASES: Final = "revoke some of the leases in `coord lease list`"
 
 
 def acquire(machine: Machine, body: bodies.AcquireLease, session: Session, zxid: int) -> Outcome | Steps:
@@ -194,15 +193,22 @@ def _begin_lease(
 def _add_lease(machine: Machine, lease: Lease) -> Code | None:
     """Add a lease to the table, or return the error code of a memory limit."""
     tree = machine.tree
-    leases_bytes = machine.leases.plain_bytes
+    leases_bytes = machine.leases.fixed_time_bytes
     # Quotas count only the znodes of a lease, so the leases themselves have a limit of their own.
     if leases_bytes + lease.size > tree.max_bytes * LEASES_SHARE:
-        return tree.refuse(f"leases take their share of limits.max_state_bytes; {_REVOKE_LEASES}")
+        return _refuse_lease(machine, "leases take their share of limits.max_state_bytes")
     if tree.refuses(ROOT, leases_bytes, overhead_bytes=lease.size):
         return Code.QUOTA_EXCEEDED
     if not machine.leases.add(lease, machine.clock_ms):
-        return tree.refuse(f"the memory for leases (MAX_LEASES_BYTES) is full; {_REVOKE_LEASES}")
+        return _refuse_lease(machine, "the memory for leases (MAX_LEASES_BYTES) is full")
     return None
+
+
+def _refuse_lease(machine: Machine, limit: str) -> Code:
+    """Tell both the client and the operator which limit has refused a lease."""
+    reason = f"{limit}; revoke some of the leases in `coord lease list`"
+    machine.indexes.report_refusal("leases", LeasesRefused(reason), machine.clock_ms)
+    return machine.tree.refuse(reason)
 
 
 def _move_contender(machine: Machine, path: str, *, to: Lease, author: Session, zxid: int) -> None:

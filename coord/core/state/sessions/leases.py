@@ -1,21 +1,21 @@
-"""Sessions and plain leases in one table, with the znodes that they own.
+"""Sessions and fixed-time leases in one table, with the znodes that they own.
 
-A *session* is a lease that a connection keeps alive. A plain *lease* holds a lock for a fixed time, and any session
-may renew it (`coord_protocol.leases`). Both have a TTL, a deadline by the lease clock, a name, and znodes, which are
-deleted when the lease ends.
+A *session* is a lease that a connection keeps alive. A *fixed-time lease* holds a lock for a fixed time, and any
+session may renew it (`coord_protocol.leases`). Both have a TTL, a deadline by the lease clock, a name, and znodes,
+which are deleted when the lease ends.
 
 Their ids share one range, the zxids of the commands that created them. Only *imported* sessions, which a cluster has
 taken over from ZooKeeper, have other ids: any 64-bit numbers except 0.
 
 The lease clock counts milliseconds; leaders write it into entry batches, and this module uses no other clock. A lease
 is alive while deadline_ms ≥ clock. It ends when the first entry batch with a later clock is applied, on every member
-alike. If very many plain leases expire together, some of them end in later batches: see `EXPIRED_ZNODES_PER_MS`.
+alike. If very many fixed-time leases expire together, some of them end in later batches: see `EXPIRED_ZNODES_PER_MS`.
 
 Every command of a session moves its deadline, hundreds of times for each session that ever expires, so renewing a
 session stores one number, and does not update the heap of deadlines. A session's entry in the heap is a lower bound of
 its deadline, and is corrected when it reaches the top of the heap: about once per TTL, in 1 µs (measured). A scan of
-all sessions instead would take quadratic time when they expire one after another. Plain leases are renewed rarely, so
-a sorted list has their exact deadlines.
+all sessions instead would take quadratic time when they expire one after another. Fixed-time leases are renewed rarely,
+so a sorted list has their exact deadlines.
 """
 
 from collections.abc import Generator, Iterable, Iterator
@@ -62,8 +62,8 @@ MAX_SESSIONS_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 256 * 1024 * 
 """Memory limit for all sessions: about 350,000 sessions. More clients are not supported."""
 
 MAX_LEASES_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 256 * 1024 * 1024
-"""Memory limit for all plain leases, with their owners and paths. It is separate from the limit for sessions, because
-clients can leave leases behind for a year, and such leases must not prevent new sessions."""
+"""Memory limit for all fixed-time leases, with their owners and paths. It is separate from the limit for sessions,
+because clients can leave leases behind for a year, and such leases must not prevent new sessions."""
 
 SMALL_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 2048
 """Maximum memory of a small session or lease, in bytes. Larger ones, with long names or paths, may fill only half
@@ -83,8 +83,9 @@ SPARE_DEADLINES: Final[Annotated[int, Limit(smallest=1)]] = 1000
 """Number of entries that the heap of deadlines may have beyond two for each session, before it is rebuilt."""
 
 EXPIRED_ZNODES_PER_MS: Final = 2
-"""Number of znodes of expired plain leases that are deleted for each millisecond of the lease clock. This rate leaves
-most of a member's time to its clients. All members must use the same rate, so changing it needs a new feature level."""
+"""Number of znodes of expired fixed-time leases that are deleted for each millisecond of the lease clock. This rate
+leaves most of a member's time to its clients. All members must use the same rate, so changing it needs a new feature
+level."""
 
 MAX_EXPIRED_ZNODES: Final = 200
 """Number of such znodes after which an entry batch ends no further lease, however far it advances the lease clock."""
@@ -108,7 +109,7 @@ class Identification(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 @dataclass(slots=True)
 class Lease:
-    """A session or a plain lease; a session has a non-zero `epoch`."""
+    """A session or a fixed-time lease; a session has a non-zero `epoch`."""
 
     id: int
 
@@ -122,16 +123,16 @@ class Lease:
     """The lease is alive until the lease clock exceeds this. A renewal sets it to clock + span_ms."""
 
     name: str = ""
-    """Name that the client has chosen for its session, or the owner of a plain lease."""
+    """Name that the client has chosen for its session, or the owner of a fixed-time lease."""
 
     contender: str = ""
-    """Path of the znode with which a plain lease holds its lock; "" for a session."""
+    """Path of the znode with which a fixed-time lease holds its lock; "" for a session."""
 
     epoch: int = 0
-    """zxid at which the session got its current connection; 0 for a plain lease."""
+    """zxid at which the session got its current connection; 0 for a fixed-time lease."""
 
     identities: tuple[Identity, ...] = ()
-    """Identities of the session's client. Each attach resets them to the client's address. A plain lease has only
+    """Identities of the session's client. Each attach resets them to the client's address. A fixed-time lease has only
     the identity of its application, if an application has acquired it."""
 
     outcomes: SessionOutcomes = field(default_factory=SessionOutcomes)
@@ -165,7 +166,7 @@ class Lease:
 
     @property
     def address(self) -> str:
-        """Address of the session's client, its first identity; "" for a plain lease."""
+        """Address of the session's client, its first identity; "" for a fixed-time lease."""
         return self.identities[0][1] if self.epoch and self.identities else ""
 
     @property
@@ -178,7 +179,7 @@ class Lease:
 
     @property
     def lock(self) -> str:
-        """Path of the lock that a plain lease holds; "" for a session."""
+        """Path of the lock that a fixed-time lease holds; "" for a session."""
         return "" if self.is_session else parent_of(self.contender)
 
     @property
@@ -277,7 +278,7 @@ ZNODES_NAMED: Final[Annotated[int, Limit(smallest=1)]] = 16
 
 
 class LeaseCount(NamedTuple):
-    """Number of sessions, of plain leases, and of the znodes that both kinds own."""
+    """Number of sessions, of fixed-time leases, and of the znodes that both kinds own."""
 
     sessions: int
     leases: int
@@ -292,10 +293,10 @@ class Leases:
         """Sessions and leases by id, in the order in which they were added."""
 
         self.by_owner: dict[tuple[str, str], Lease] = {}
-        """Plain leases by (lock, owner). Derived."""
+        """Fixed-time leases by (lock, owner). Derived."""
 
         self.orphans: list[Lease] = []
-        """Plain leases whose contenders the current command has removed: see `take_orphans`."""
+        """Fixed-time leases whose contenders the current command has removed: see `take_orphans`."""
 
         self.imported: set[int] = set()
         """Ids of the sessions in `table` that were imported from ZooKeeper. They keep their passwords and timeouts."""
@@ -310,11 +311,11 @@ class Leases:
         """Heap of the sessions' (deadline, id). An entry is obsolete if its session has ended, or if its deadline
         differs from the session's `heap_deadline_ms`. Not replicated."""
 
-        self._plain_deadlines: SortedList[tuple[int, int]] = SortedList()
-        """(deadline, id) of each plain lease. Derived."""
+        self._fixed_time_deadlines: SortedList[tuple[int, int]] = SortedList()
+        """(deadline, id) of each fixed-time lease. Derived."""
 
         self.bytes_by_kind = {"session": 0, "lease": 0}
-        """Memory of all sessions, and of all plain leases, by `Lease.kind`."""
+        """Memory of all sessions, and of all fixed-time leases, by `Lease.kind`."""
 
         self.outcomes = OutcomeMemory()
 
@@ -322,17 +323,17 @@ class Leases:
         self._znodes = 0
 
     @property
-    def plain_bytes(self) -> int:
-        """Memory of all plain leases, which counts for the limit of the state."""
+    def fixed_time_bytes(self) -> int:
+        """Memory of all fixed-time leases, which counts for the limit of the state."""
         return self.bytes_by_kind["lease"]
 
     @property
     def next_deadline_ms(self) -> int:
-        """Lower bound of the deadlines of all sessions and plain leases; `NEVER_MS` if there are none."""
+        """Lower bound of the deadlines of all sessions and fixed-time leases; `NEVER_MS` if there are none."""
         deadline_ms = self.bound_ms if self._sessions else NEVER_MS
-        if self._plain_deadlines:
-            plain_deadline_ms, _ = self._plain_deadlines[0]
-            return min(deadline_ms, plain_deadline_ms)
+        if self._fixed_time_deadlines:
+            fixed_time_deadline_ms, _ = self._fixed_time_deadlines[0]
+            return min(deadline_ms, fixed_time_deadline_ms)
         return deadline_ms
 
     def session(self, session_id: int) -> Session | None:
@@ -340,7 +341,7 @@ class Leases:
         return lease if lease is not None and lease.epoch else None
 
     def lease(self, lease_id: int) -> Lease | None:
-        """Return the plain lease with this id, or None."""
+        """Return the fixed-time lease with this id, or None."""
         lease = self.table.get(lease_id)
         return lease if lease is not None and not lease.epoch else None
 
@@ -452,7 +453,7 @@ class Leases:
             self.bound_ms = min(self.bound_ms, deadline_ms)
         else:
             self.by_owner[lease.lock, lease.name] = lease
-            self._plain_deadlines.add((deadline_ms, lease.id))
+            self._fixed_time_deadlines.add((deadline_ms, lease.id))
 
     def remove(self, lease: Lease) -> None:
         """Remove an ended lease. The caller deletes its znodes."""
@@ -468,33 +469,33 @@ class Leases:
         else:
             del self.by_owner[lease.lock, lease.name]
             compact(self.by_owner)
-            self._plain_deadlines.remove((lease.deadline_ms, lease.id))
+            self._fixed_time_deadlines.remove((lease.deadline_ms, lease.id))
         self._znodes -= len(lease.znodes)
         assert min(self.bytes_by_kind[lease.kind], self._sessions, self._znodes) >= 0, (
             "no more leases are removed than were added"
         )
 
-    # The deadlines of plain leases
+    # The deadlines of fixed-time leases
 
     def extend(self, lease: Lease, ttl_ms: int, clock_ms: int) -> None:
-        """Renew a plain lease, unless that would shorten it: another process may rely on the later deadline."""
+        """Renew a fixed-time lease, unless that would shorten it: another process may rely on the later deadline."""
         span_ms = ttl_ms + grace_ms(ttl_ms)
         if clock_ms + span_ms <= lease.deadline_ms:
             return
-        self._plain_deadlines.remove((lease.deadline_ms, lease.id))
+        self._fixed_time_deadlines.remove((lease.deadline_ms, lease.id))
         lease.ttl_ms = ttl_ms
         lease.span_ms = span_ms
         lease.deadline_ms = clock_ms + span_ms
-        self._plain_deadlines.add((lease.deadline_ms, lease.id))
+        self._fixed_time_deadlines.add((lease.deadline_ms, lease.id))
 
-    def find_expired_plain(self, clock_ms: int, elapsed_ms: int) -> list[Lease]:
-        """Return the plain leases that end in an entry batch that has advanced the clock by `elapsed_ms`.
+    def find_expired_fixed_time(self, clock_ms: int, elapsed_ms: int) -> list[Lease]:
+        """Return the fixed-time leases that end in an entry batch that has advanced the clock by `elapsed_ms`.
 
         The other expired leases keep their locks, and can be renewed, until a later batch ends them.
         """
         znodes_left = min(elapsed_ms * EXPIRED_ZNODES_PER_MS, MAX_EXPIRED_ZNODES)
         expired = []
-        for deadline_ms, lease_id in self._plain_deadlines:
+        for deadline_ms, lease_id in self._fixed_time_deadlines:
             if deadline_ms >= clock_ms or znodes_left <= 0:
                 break
             lease = self.table[lease_id]
@@ -575,7 +576,7 @@ class Leases:
                 yield
 
     def _reserve(self, lease: Lease, added_bytes: int) -> bool:
-        """Reserve `added_bytes` bytes for a lease. Return False if the sessions, or the plain leases, would exceed
+        """Reserve `added_bytes` bytes for a lease. Return False if the sessions, or the fixed-time leases, would exceed
         their memory limit. A negative `added_bytes` always succeeds."""
         total_bytes = self.bytes_by_kind[lease.kind] + added_bytes
         limit = MAX_SESSIONS_BYTES if lease.is_session else MAX_LEASES_BYTES

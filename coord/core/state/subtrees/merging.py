@@ -219,7 +219,7 @@ def _create(tree: Tree, leases: Leases, path: str, acl_bytes: int, zxid: int, ti
     created = [] if parent_path in tree.znodes else _create(tree, leases, parent_path, acl_bytes, zxid, time_ms)
     parent = tree.znodes[parent_path]
     assert not parent.owner, "an ephemeral znode has no children"
-    is_too_long = tree.refuses(path, leases.plain_bytes, overhead_bytes=count_acl_memory(parent.acl) - acl_bytes)
+    is_too_long = tree.refuses(path, leases.fixed_time_bytes, overhead_bytes=count_acl_memory(parent.acl) - acl_bytes)
     tree.add(path, new_znode(CLOSED if is_too_long else parent.acl, zxid, time_ms), parent_path, parent, zxid)
     return [*created, path]
 

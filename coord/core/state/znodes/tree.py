@@ -13,6 +13,7 @@ from typing import Annotated, Final
 from msgspec.structs import replace
 
 from coord.core.limits import Limit
+from coord.core.state.alerts import WritesRefused
 from coord.core.state.znodes.acl import CLOSED, OPEN, READ_ONLY, Acl
 from coord.core.state.znodes.indexes import Indexes
 from coord.core.state.znodes.quotas import QUOTA_PATH, QuotaUse, Resource
@@ -33,8 +34,8 @@ SAMPLED_ZNODES: Final[Annotated[int, Limit(smallest=1)]] = 10_000
 """Number of znodes that `Tree.data_bytes` samples: a millisecond of work."""
 
 MAX_STATE_BYTES: Final = 2 * 1024**3
-"""Default memory limit for the znodes and plain leases (the *limit of the state*), which applies until a leader sets
-another limit. etcd has the same default. Changing it needs a new feature level."""
+"""Default memory limit for the znodes and fixed-time leases (the *limit of the state*), which applies until a leader
+sets another limit. etcd has the same default. Changing it needs a new feature level."""
 
 
 class Tree:
@@ -59,7 +60,7 @@ class Tree:
         machine."""
 
         self.max_bytes = MAX_STATE_BYTES
-        """Limit of the state, in bytes. It bounds the sum of `Indexes.memory` and the memory of the plain leases.
+        """Limit of the state, in bytes. It bounds the sum of `Indexes.memory` and the memory of the fixed-time leases.
         Replicated."""
 
         self.handed_over = 0
@@ -111,7 +112,7 @@ class Tree:
         report an alert if the state or a quota's overhead is full.
 
         `znodes`, `data_bytes` and `overhead_bytes` are the amounts that the change adds. `leases_bytes` is the memory
-        of the plain leases. `unmerged` is the size that unmerged deltas add to each subtree, as a sum of
+        of the fixed-time leases. `unmerged` is the size that unmerged deltas add to each subtree, as a sum of
         `measure_znode`. `replaced_bytes` is data that the change frees. The change must fit even if it frees more than
         it adds.
         """
@@ -125,7 +126,7 @@ class Tree:
             added_bytes += unmerged_size.data_bytes + unmerged_size.overhead_bytes
         indexes = self.indexes
         if indexes.memory + leases_bytes + added_bytes - replaced_bytes > self.max_bytes:
-            indexes.report_refusal(ROOT, self.max_bytes, self.clock_ms)
+            indexes.report_refusal("state", WritesRefused(ROOT, self.max_bytes), self.clock_ms)
             self.refusal = (
                 f"the state is full: all znodes and leases may take {self.max_bytes:,} bytes; delete znodes, or let an"
                 " operator raise limits.max_state_bytes on all members"
@@ -144,7 +145,8 @@ class Tree:
                 needed = Size(used.znodes + znodes, data_after, used.overhead_bytes + overhead_bytes)
                 if resource := limits.exceeded(needed, Size(znodes, data_bytes, overhead_bytes)):
                     if resource is Resource.OVERHEAD:
-                        indexes.report_refusal(subtree, limits.max_overhead_bytes, self.clock_ms)
+                        alert = WritesRefused(subtree, limits.max_overhead_bytes)
+                        indexes.report_refusal("quota", alert, self.clock_ms)
                     self.refusal = QuotaUse(subtree, limits, needed).refusal(resource)
                     return True
         return False

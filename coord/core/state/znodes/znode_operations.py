@@ -131,7 +131,7 @@ def create(
         refusal = _system_refusal(tree, leases, session, path, data, acl)
         if refusal or owning_lease is not None or expiry:
             return refusal or Code.BAD_ARGUMENTS
-    elif tree.refuses(path, leases.plain_bytes, 1, len(data or b""), count_overhead(path, acl)):
+    elif tree.refuses(path, leases.fixed_time_bytes, 1, len(data or b""), count_overhead(path, acl)):
         return Code.QUOTA_EXCEEDED
     elif tree.indexes.policies is not None and tree.indexes.policies.is_crdt(path):
         return Code.BAD_ARGUMENTS
@@ -165,7 +165,7 @@ def _system_refusal(
         return Code.NOT_EMPTY
     if SUPER in session.identities:  # an operator must be able to set a quota even at a limit
         return None
-    if tree.refuses(path, leases.plain_bytes, 1, len(data or b""), count_overhead(path, acl)):
+    if tree.refuses(path, leases.fixed_time_bytes, 1, len(data or b""), count_overhead(path, acl)):
         return Code.QUOTA_EXCEEDED
     return None
 
@@ -223,7 +223,7 @@ def set_data(
     if is_system:
         if refusal := system.refusal(tree, session.identities, path, data):
             return refusal
-    elif growth > 0 and tree.refuses(path, leases.plain_bytes, data_bytes=growth):
+    elif growth > 0 and tree.refuses(path, leases.fixed_time_bytes, data_bytes=growth):
         return Code.QUOTA_EXCEEDED
     elif tree.indexes.policies is not None and tree.indexes.policies.is_crdt(path):
         return Code.BAD_ARGUMENTS
@@ -261,7 +261,7 @@ def set_acl(tree: Tree, leases: Leases, session: Session, path: str, acl: Acl, v
         return Code.NO_AUTH
     growth = count_overhead(path, fixed) - count_overhead(path, old.acl)
     # An operator must be able to repair an ACL even at a limit.
-    if SUPER not in session.identities and tree.refuses(path, leases.plain_bytes, overhead_bytes=growth):
+    if SUPER not in session.identities and tree.refuses(path, leases.fixed_time_bytes, overhead_bytes=growth):
         return Code.QUOTA_EXCEEDED
     if ANY_VERSION != version != old.aversion:
         return Code.BAD_VERSION
