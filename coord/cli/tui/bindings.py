@@ -1,6 +1,6 @@
 """The table of keys, and the effect of each key on the `UiState`. The footer is made from this table."""
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Final, NamedTuple
@@ -194,7 +194,9 @@ def _open_row(view: ClusterView, state: UiState) -> UiState:
         return _open(view, state, PageState(PageKind.MEMBERS))
     if row.quota:
         return _open(view, state, PageState(PageKind.TREE, row.path))
-    return _open(view, state, PageState(PageKind.DETAILS, row.subject, row.kind))
+    line = find_selected_line(view, state) if state.page.kind is PageKind.HOLDERS else None
+    holders = line.holders if isinstance(line, Holding) else row.holders
+    return _open(view, state, PageState(PageKind.DETAILS, row.subject, row.kind, _select_first(holders)))
 
 
 def _open_event(view: ClusterView, state: UiState) -> UiState:
@@ -202,7 +204,13 @@ def _open_event(view: ClusterView, state: UiState) -> UiState:
     event = next((event for event in list_events(view, state) if event.id == selected), None)
     if event is None or not event.path:
         return state
-    return _open(view, state, PageState(PageKind.DETAILS, event.path))
+    holders = [holder for row in view.rows if row.path == event.path for holder in row.holders]
+    named = [holder for holder in holders if holder.info is not None and holder.info.token == event.token]
+    return _open(view, state, PageState(PageKind.DETAILS, event.path, selection=_select_first(named)))
+
+
+def _select_first(holders: Sequence[Owner]) -> RowSelection:
+    return RowSelection(holders[0].znode if holders else None)
 
 
 def _open_child_as(kind: PageKind, view: ClusterView, state: UiState) -> UiState:

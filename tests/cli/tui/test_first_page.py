@@ -10,7 +10,7 @@ from unittest.mock import patch
 import pytest
 from rich.console import Console
 
-from coord.admin import Actor, DeletionReason, RecipeKind
+from coord.admin import Actor, DeletionReason, RecipeKind, Tenure
 from coord.cli.common.shortening import truncate
 from coord.cli.common.survey import NO_ANSWER, NOT_COORD
 from coord.cli.servers.top import _make_document
@@ -43,13 +43,15 @@ def observe(
     new: Sequence[LeaseInfo] = (),
     rows: Sequence[Row] = (),
     overloaded: tuple[OverloadedLock, ...] = (),
+    past: Sequence[Tenure] = (),
     chroot: str = "",
     has_quorum: bool = True,
 ) -> ClusterView:
     """Return the worker pool with further holders: the `old` ones for five minutes, and the `new` ones for a second."""
     infos: dict[str, ZnodeInfo] = {}
     for leases, age_ms in ([*POOL, *old], 300_000), (new, 1000):
-        infos |= {znode: ZnodeInfo(1, NOON_MS - age_ms, b"", 0) for lease in leases for znode in lease.znodes}
+        for lease in leases:
+            infos |= dict.fromkeys(lease.znodes, ZnodeInfo(lease.lease_id, NOON_MS - age_ms, b"", 0))
     answers = [
         ServerAnswer(ADDRESSES[member], replace(status(member), overloaded_locks=overloaded)) for member in ADDRESSES
     ]
@@ -60,7 +62,13 @@ def observe(
         survivor = ServerAnswer(ADDRESSES[1], status(1, 600, leader=None))
         silent = [replace(answer, why_silent=NO_ANSWER) for answer in answers[1:]]
         view = samples.observe(Sample(600.0, [survivor, *silent], None))
-    return flag_trouble(replace(view, rows=[*view.rows, *rows]), TroubleRules())
+    view = replace(view, events=sorted([*view.events, *make_tenure_events(past)]))
+    view = replace(view, losses=[ended for ended in past if ended.is_loss])
+    return flag_trouble(replace(view, rows=[*view.rows, *rows]), TroubleRules(elections=["/kazoo"]))
+
+
+def make_leader(number: int, reason: DeletionReason, until_s: float = -120) -> Tenure:
+    return tenure(f"db{number}", number, until_s, until_s, reason)._replace(path="/primary")
 
 
 def make_locks(total: int) -> list[LeaseInfo]:
@@ -83,6 +91,14 @@ def make_queues(total: int) -> list[Row]:
 STUCK = [lease_info(12, "hung", kazoo("/stuck", 0)), lease_info(13, "web", kazoo("/stuck", 1))]
 DEAD = Row("/mail", RecipeKind.QUEUE, summary=Summary("74 dead", dead_letters=74))
 FULL = Row("/shop", RecipeKind.ZNODE, quota=QuotaUse("/shop", Quota(-1, -1, 100, -1), Size(95, 0, 0)))
+LOST = make_leader(1, DeletionReason.EXPIRED)
+READERS = [lease_info(30 + n, f"reader-{n}", kazoo("/files", n, "__rlock__")) for n in range(2)]
+GPUS = [
+    lease_info(40, "alice", kazoo("/gpus", 0, "-permits=4__lock__"), kind="lease"),
+    lease_info(41, "bob", kazoo("/gpus", 1, "-permits=4__lock__")),
+    lease_info(42, "carl", kazoo("/gpus", 2)),
+    lease_info(43, "dora", kazoo("/gpus", 3, "-permits=4__lock__")),
+]
 
 SCENES: dict[str, tuple[Callable[[], ClusterView], str | None]] = {
     "worker pool": (
@@ -90,6 +106,13 @@ SCENES: dict[str, tuple[Callable[[], ClusterView], str | None]] = {
         None,
     ),
     "stuck lock": (lambda: observe(old=STUCK, new=make_locks(2000)), "/stuck held for 5m by hung, 1 waiting"),
+    "readers and permits": (lambda: observe(new=[*READERS, *GPUS]), None),
+    "lost leader": (lambda: observe(past=[LOST], old=STUCK), "/primary no leader for 2m: db1's session expired"),
+    "leaders lost together": (lambda: observe(past=[LOST, make_leader(2, DeletionReason.EXPIRED)]), "2m: db2's"),
+    "lost kazoo leader": (lambda: observe(past=[LOST._replace(path="/kazoo", kind=RecipeKind.LOCK)]), "no leader"),
+    "leader lost long ago": (lambda: observe(past=[make_leader(1, DeletionReason.EXPIRED, -301)]), None),
+    "resigned leader": (lambda: observe(past=[make_leader(1, DeletionReason.RELEASED)]), None),
+    "end of a leader's lease": (lambda: observe(past=[LOST._replace(owner=Actor(1, "lease", "db1", ""))]), None),
     "reservations": (lambda: observe(old=make_reservations(200)), None),
     "empty queues": (lambda: observe(rows=make_queues(25)), None),
     "dead letters": (lambda: observe(rows=[*make_queues(25), DEAD]), "/mail 74 dead letters"),
@@ -130,6 +153,7 @@ def test_leader_and_worst_problem_are_visible(scene: str) -> None:
     [
         ({"old": STUCK}, PageKind.DETAILS, "lock /stuck · held for 5m by hung"),
         ({"rows": [DEAD]}, PageKind.DETAILS, "queue /mail · 74 dead letters"),
+        ({"past": [LOST]}, PageKind.DETAILS, "election /primary · no leader for 2m"),
         ({"rows": [FULL]}, PageKind.TREE, "/shop"),
         ({"overloaded": (HOT,)}, PageKind.DETAILS, "lock /shop/hot · 310 of 423"),
         ({"overloaded": (HOT,), "new": [lease_info(9, "busy", kazoo(HOT.path, 0))]}, PageKind.DETAILS, "holds busy"),
@@ -143,6 +167,56 @@ def test_problem_leads_to_its_details(scene: dict[str, Any], page: PageKind, tex
 
     assert state.page.kind is page
     assert text in render(view, state, USUAL)
+
+
+@pytest.mark.parametrize(
+    "scene",
+    [
+        {"past": [LOST], "new": [lease_info(9, "db2", candidate("/primary", 2))]},
+        {"past": [LOST, make_leader(2, DeletionReason.RELEASED)]},
+        {"past": [LOST, make_leader(2, DeletionReason.REVOKED)._replace(since=None)]},
+        {"past": [LOST._replace(kind=RecipeKind.LOCK)]},
+    ],
+)
+def test_loss_is_no_problem_unless_the_last_leader_has_expired(scene: dict[str, Any]) -> None:
+    assert list_problems(observe(**scene), UiState()) == []
+
+
+@pytest.mark.parametrize("size", [USUAL, (160, 24), (80, None)])
+def test_readers_and_permits_are_marked(size: tuple[int, int | None]) -> None:
+    screen = render(observe(new=[READERS[0], *GPUS]), UiState(), size)
+
+    marks = re.findall(r"(\S+) +(shared|2 of 4)", screen)
+    assert marks == [("alice", "2 of 4"), ("reader-0", "shared"), ("bob", "2 of 4")]
+
+
+def test_exclusive_waiter_of_a_semaphore_is_obvious() -> None:
+    view = observe(new=GPUS)
+
+    details = render(view, press_keys("j", "enter", seen=view), USUAL)
+
+    assert re.search(r"(?s)next: exclusive.*bob +permits=4.*carl +exclusive.*dora +permits=4", details)
+    assert "carl (exclusive)" in render(view, press_keys("j", seen=view), (160, 24))
+
+
+@pytest.mark.parametrize("keys", ["j j", "3"])
+def test_details_open_on_the_selected_holder(keys: str) -> None:
+    acquired = tenure("bob", 1, -1, None, None)._replace(path="/gpus", token=GPUS[1].lease_id)
+
+    state = press_keys(*keys.split(), "enter", "x", seen=observe(new=GPUS, past=[acquired]))
+
+    assert state.confirmation is not None
+    assert state.confirmation.target.name == "bob"
+
+
+@pytest.mark.parametrize("locks", [1, 30])
+def test_events_use_the_lines_that_the_holders_leave_empty(locks: int) -> None:
+    events = [ClusterEvent(NOON_MS, number, Topic.HAND_OVER, "w acquired /hot", "") for number in range(60)]
+
+    screen = render(replace(observe(new=make_locks(locks)), events=events), UiState(), (80, 60))
+
+    assert screen.count("/accounts/") == locks
+    assert not re.search("│ +│", screen)
 
 
 def test_problems_are_listed_worst_first() -> None:

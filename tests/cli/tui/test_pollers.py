@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from coord.admin.requests import collect_leases
 from coord.cli.common.cluster import ClusterOptions
 from coord.cli.common.survey import NO_ANSWER, NOT_COORD, OTHER_CLUSTER
 from coord.cli.tui.data import pollers
@@ -16,7 +17,7 @@ from coord.cli.tui.data.snapshot import read_snapshot
 from coord.cli.tui.data.view import LATE, Sample, ServerAnswer
 from coord.core.frontend import pages
 from coord.testing.local.cluster import LocalCluster, running
-from coord_client import CREATOR_ALL_ACL, Create, connect
+from coord_client import CREATOR_ALL_ACL, Client, Create, connect
 from coord_protocol.address import Address
 from coord_protocol.extensions import LeaseInfo
 from tests.e2e.clusters import TEST_TIMEOUT, paused
@@ -86,11 +87,25 @@ async def test_list_that_takes_too_long_is_shown_in_part(coord_address: str, mon
         await flood.transaction(*(Create(f"/{number}", ephemeral=True) for number in range(4000)))
         async with asking(coord_address) as cluster:
             monkeypatch.setattr(pages, "MAX_PAGE_ITEMS", 1)
-            monkeypatch.setattr(pollers, "ANSWER_TIMEOUT", 0.2)
-            view = Samples().observe(await cluster.take_sample())
+            view = Samples().observe(await cluster.take_sample(list_timeout=0.2))
 
     assert "/lock" in [row.path for row in view.rows]
     assert "coord session list" in view.why_incomplete
+    assert "coord lease list" in view.why_incomplete
+
+
+async def test_snapshot_waits_for_a_slow_list(coord_address: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def collect_slowly(client: Client, leases: list[LeaseInfo]) -> None:
+        await trio.sleep(2 * ANSWER_TIMEOUT)
+        await collect_leases(client, leases)
+
+    monkeypatch.setattr(pollers, "collect_leases", collect_slowly)
+    async with connect(coord_address) as client:
+        await client.lock("/gpu").lease("ann").acquire(60)
+
+    view, _ = await read_snapshot(ClusterOptions(coord_address), 0.0)
+
+    assert "/gpu" in [row.path for row in view.rows]
 
 
 async def test_server_of_another_cluster_is_not_used(coord_address: str, tmp_path: Path) -> None:

@@ -42,7 +42,8 @@ def find_problems(view: ClusterView, rows: Iterable[Row]) -> list[Problem]:
 
     for row in _rank_troubled(view, _merge_silent_sessions(view, rows)):
         text = "; ".join(row.trouble.values())
-        problems.append(Problem(row.subject, text, Trouble.EXPIRING in row.trouble, row))
+        is_urgent = Trouble.NO_LEADER in row.trouble or Trouble.EXPIRING in row.trouble
+        problems.append(Problem(row.subject, text, is_urgent, row))
 
     problems += _find_server_problems(view)
     return sorted(problems, key=lambda problem: not problem.is_urgent)

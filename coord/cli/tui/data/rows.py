@@ -10,10 +10,11 @@ from typing import NamedTuple
 from coord.admin import Actor, RecipeKind
 from coord.admin.recognition import Recipe, RecipePart, choose_part, decode_name, plain_kind, recognize_ephemeral
 from coord.cli.common.client_names import format_client
+from coord.cli.common.formatting import count
 from coord.core.state.znodes.quotas import QuotaUse
 from coord.core.status import OverloadedLock
 from coord_protocol.extensions import LeaseInfo
-from coord_protocol.locks import MAX_PERMITS, count_holders, parse_contender
+from coord_protocol.locks import MAX_PERMITS, UNLIMITED, count_holders, parse_contender
 from coord_protocol.paths import parent_of
 
 MIN_TAKE_OVER_VERSION = 2  # the moves to the lease and from the lease each raise the contender's version
@@ -66,6 +67,11 @@ class Owner(NamedTuple):
         return is_contender and self.info is not None and self.info.version >= MIN_TAKE_OVER_VERSION
 
     @property
+    def mode(self) -> str:
+        """The way in which a contender asks for its lock; "" for other znodes."""
+        return {0: "", 1: "exclusive", UNLIMITED: "shared"}.get(self.permits, f"permits={self.permits}")
+
+    @property
     def stored_name(self) -> str:
         """Name that the client has stored in the znode of a recipe; otherwise ""."""
         if self.part is None or self.info is None:
@@ -86,6 +92,7 @@ class Owner(NamedTuple):
 class Trouble(IntEnum):
     """Kinds of trouble, the most urgent first."""
 
+    NO_LEADER = auto()
     EXPIRING = auto()
     LONG_HOLD = auto()
     TIMEOUTS = auto()
@@ -154,6 +161,14 @@ class Row(NamedTuple):
     @property
     def owners(self) -> list[Owner]:
         return [*self.holders, *self.waiters]
+
+    @property
+    def sharing(self) -> str:
+        """The mark of a lock that allows several holders: "shared", or the permits in use as "2 of 4"; otherwise ""."""
+        permits = self.holders[0].permits if self.holders else 0
+        if permits == UNLIMITED:
+            return "shared"
+        return f"{count(len(self.holders))} of {count(permits)}" if permits > 1 else ""
 
     @property
     def remaining_ms(self) -> int | None:

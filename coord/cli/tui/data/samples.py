@@ -105,7 +105,7 @@ def _has_comparable_counters(old: ServerStatus, new: ServerStatus) -> bool:
 
 def _why_incomplete(sample: Sample) -> str:
     if sample.is_cut_short:
-        return "too long, see `coord session list`"
+        return "see `coord lease list` and `coord session list`"
     return HIDDEN if sample.is_filtered else ""
 
 

@@ -12,6 +12,7 @@ from coord.cli.tui.data.pollers import open_poller
 from coord.cli.tui.data.samples import Samples
 from coord.cli.tui.data.view import ClusterView
 
+LIST_SECONDS: Final = 10.0  # time limit for the list of leases: about 100 pages from a server that is 100 ms away
 HISTORY_SECONDS: Final = 10.0  # time limit for the only update of the history
 
 
@@ -28,7 +29,7 @@ async def read_snapshot(servers: ClusterOptions, interval: float) -> tuple[Clust
             return view, cluster.answers
 
         await trio.sleep(interval)
-        sample = await cluster.take_sample()
+        sample = await cluster.take_sample(list_timeout=LIST_SECONDS)
         view = samples.observe(await cluster.read_remaining_znodes(sample))
 
         follower = HistoryFollower()

@@ -18,6 +18,9 @@ from coord.core.status import ServerStatus
 from coord_client import Stat
 from coord_protocol.extensions import LeaseInfo
 
+RECENT_MS: Final = 300_000
+"""Time for which the first page draws attention to an event, or to an election that has lost its last leader."""
+
 OWN_NAME: Final = "coord top"
 """Name of the sessions that `coord top` opens."""
 
@@ -105,6 +108,11 @@ class ClusterEvent(NamedTuple):
     """Path of the lock or znode; "" for other events."""
 
     is_trouble: bool = False
+
+    @property
+    def token(self) -> int:
+        """Token of the tenure that has begun or was released, from which `order` is made; at most 0 for others."""
+        return self.order // 2
 
     @property
     def id(self) -> str:

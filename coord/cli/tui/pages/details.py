@@ -22,7 +22,7 @@ from coord.cli.tui.widgets.styles import FAILURE_MARK, LABEL, TITLE, TROUBLE, TR
 from coord.cli.tui.widgets.table import MEDIUM, NARROW, USUAL, WIDE, Column, ScrollingTable
 from coord.cli.tui.widgets.text import make_line, render_title
 from coord.cli.tui.widgets.timeline import TenureTimeline, name_holder
-from coord.cli.tui.widgets.times import format_clock, format_hold
+from coord.cli.tui.widgets.times import format_clock, format_hold, format_remaining
 from coord_protocol.paths import split
 
 MAX_OTHER_PATHS: Final = 8  # limit for the other paths that a contender holds or waits for
@@ -93,12 +93,12 @@ def _render_row_title(row: Row) -> RenderableType:
     facts = list(row.trouble.values())
     if row.kind is not RecipeKind.QUEUE:  # the title of the items has the queue's numbers
         facts.append(row.summary.text)
-    if row.permits:
-        facts.append(f"{count(len(row.holders))} of {count(row.permits)} held")
+    if row.sharing:
+        facts.append(f"{row.sharing} held" if row.permits else row.sharing)
     if row.kind in KINDS_WITH_CONTENDERS and not row.summary.text and not row.trouble:
         facts.append(f"{count(len(row.waiters))} waiting")
-    if row.kind is RecipeKind.LOCK and len(row.holders) > 1:
-        facts.append("shared")
+    if row.sharing and row.waiters and row.waiters[0].mode != row.holders[0].mode:
+        facts.append(f"next: {row.waiters[0].mode}")  # many holders push that waiter off the screen
     title = f"{row.kind} {row.path or row.holders[0].name}"
     return render_title(title, *facts, style=TROUBLE if row.trouble else TITLE)
 
@@ -118,14 +118,17 @@ def _make_contender_columns(view: ClusterView, row: Row) -> list[Column[Contende
     columns: list[Column[ContenderRow]] = [Column("", format_place, width=5)]
     if row.kind in (RecipeKind.QUEUE, RecipeKind.PARTITIONS):
         columns.append(column("part", lambda owner: owner.part_name, 0))
+    columns.append(column("client", lambda owner: owner.name, 0))
+    if row.kind in (RecipeKind.LOCK, RecipeKind.SEMAPHORE):
+        mode_width = max(len(owner.mode) for owner in row.owners)
+        columns.append(Column("mode", lambda contender: contender.owner.mode, mode_width))
     return [
         *columns,
-        column("client", lambda owner: owner.name, 0),
         Column("for", format_time, width=7, justify="right"),
         Column(
-            "left",
-            lambda contender: duration(contender.owner.lease.remaining_ms / 1000),
-            width=6,
+            "remaining",
+            lambda contender: format_remaining(contender.owner),
+            width=9,
             min_screen_width=NARROW,
             justify="right",
         ),

@@ -9,7 +9,7 @@ from rich.cells import cell_len
 from rich.console import Console, ConsoleOptions, RenderableType, RenderResult
 
 from coord.cli.common.shortening import truncate
-from coord.cli.tui.data.view import ClusterEvent, ClusterView, Topic
+from coord.cli.tui.data.view import RECENT_MS, ClusterEvent, ClusterView, Topic
 from coord.cli.tui.listing import find_matching_paths, list_events, locate_selection
 from coord.cli.tui.state import UiState
 from coord.cli.tui.widgets.docked import Docked
@@ -20,7 +20,6 @@ from coord.cli.tui.widgets.text import FRAME_HEIGHT, choose_title_style, make_li
 from coord.cli.tui.widgets.times import format_clock
 from coord_protocol.printable import printable
 
-RECENT_MS: Final = 300_000  # below the list of holders, an older event has neither a colour nor precedence
 EVENTS_WITHOUT_HEIGHT: Final = 10
 MIN_WORD_WIDTH: Final = 16  # cells; enough for the beginning and the end of a pod's name
 

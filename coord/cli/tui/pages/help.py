@@ -26,9 +26,10 @@ TERMS: Final = {
     "!": "a problem; --slow sets the limit for holds, waits and queue items",
     "lock": "also an election of kazoo or Curator, unless --election names it",
     "+2": "on the jobs page: two more holders; the details list them",
+    "mode": "shared: a reader; 2 of 4: the permits of a semaphore in use",
     "held": "time since the client became the holder; ≤ means at most",
     "━━━···": "the share of the session timeout or lease time that is left",
-    "left": "time until the holder expires unless it renews",
+    "remaining": "time until the holder expires unless it renews",
     "waiting": "clients that wait for the lock, or to become the leader",
     "timeouts": "waiters that have left without the lock",
     "refusals": "try-locks that have found the lock busy, which is normal",
@@ -44,7 +45,6 @@ def render_help(_view: ClusterView, _state: UiState) -> RenderableType:
     table.add_column(no_wrap=True)
     for keys, effect in KEYS.items():
         table.add_row(make_line(keys, style=TITLE), make_paragraph(effect))
-    table.add_row()
     for term, meaning in TERMS.items():
         table.add_row(make_line(term, style=LABEL), make_paragraph(meaning))
     return Padding.indent(table, 2)

@@ -15,7 +15,7 @@ from coord.cli.tui.pages.events import Sentence, render_newest_events
 from coord.cli.tui.pages.jobs import render_jobs
 from coord.cli.tui.state import UiState
 from coord.cli.tui.widgets.cluster import render_diagnosis, render_members
-from coord.cli.tui.widgets.holders import render_holders
+from coord.cli.tui.widgets.holders import measure_holders, render_holders
 from coord.cli.tui.widgets.preview import render_preview
 from coord.cli.tui.widgets.styles import TROUBLE, TROUBLE_MARK, URGENT
 from coord.cli.tui.widgets.table import WIDE, Column, ScrollingTable, find_window
@@ -25,6 +25,8 @@ from coord.cli.tui.widgets.text import FRAME_HEIGHT, render_panel
 LINES_PER_PROBLEM: Final = 6  # lines of the page for each visible problem
 LINES_PER_EVENT: Final = 7
 MIN_HEIGHT_FOR_EVENTS: Final = 15  # lines below the problems
+TALL: Final = 22  # lines below the problems; on a lower page, the events stay in place while holders come and go
+PREVIEW_HEIGHT: Final = 16  # lines for the facts and a short timeline
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +64,9 @@ class HoldersPage:
             height = max(height - problems_height, FRAME_HEIGHT + 1)
 
         events_height = height // LINES_PER_EVENT + FRAME_HEIGHT if height >= MIN_HEIGHT_FOR_EVENTS else 0
+        if height >= TALL:
+            holders_height = max(measure_holders(view, self.state), PREVIEW_HEIGHT if width >= WIDE else 0)
+            events_height = max(events_height, height - holders_height)
         height -= events_height
 
         if width >= WIDE and selected is not None:

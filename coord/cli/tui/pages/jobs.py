@@ -35,7 +35,7 @@ def render_jobs(view: ClusterView, state: UiState, *, has_selection: bool = True
         Column("path", lambda row: row.path, is_name=True),
         Column("holder", _format_holders, min_screen_width=NARROW, is_name=True),
         Column("held", partial(_format_longest_hold, view), width=7, min_screen_width=USUAL, justify="right"),
-        Column("left", _format_remaining, width=6, min_screen_width=USUAL, justify="right"),
+        Column("remaining", _format_remaining, width=9, min_screen_width=USUAL, justify="right"),
         Column("state", lambda row: row.summary.text, width=16),
     ]
     table = ScrollingTable(

@@ -15,7 +15,7 @@ from rich.console import Console, ConsoleOptions, RenderableType, RenderResult
 from rich.progress_bar import ProgressBar
 from rich.segment import Segment
 
-from coord.cli.common.formatting import count, duration
+from coord.cli.common.formatting import count
 from coord.cli.tui.data.rows import Owner, Trouble
 from coord.cli.tui.data.trouble import is_running_low
 from coord.cli.tui.data.view import ClusterView
@@ -24,13 +24,14 @@ from coord.cli.tui.state import Sort, UiState
 from coord.cli.tui.widgets.styles import LABEL, LEADER, LEASE, LOCK, TITLE, TROUBLE, TROUBLE_MARK, URGENT
 from coord.cli.tui.widgets.table import MEDIUM, NARROW, Column, ScrollingTable, find_window, measure_spare_width
 from coord.cli.tui.widgets.text import FRAME_HEIGHT, FRAME_WIDTH, choose_title_style, make_line, render_panel
-from coord.cli.tui.widgets.times import format_hold
+from coord.cli.tui.widgets.times import format_hold, format_remaining
 from coord_protocol.printable import printable
 
 BAR_STYLES: Final = {HolderGroup.LEADERS: LEADER, HolderGroup.LEASES: LEASE, HolderGroup.LOCKS: LOCK}
 MIN_HEIGHT_FOR_HEADINGS: Final = 6  # lines, with the frame
 SHORT_BAR: Final = 8  # cells
 LONG_BAR: Final = 20  # cells
+TIME_WIDTH: Final = 7  # cells after the bar
 
 
 class Heading(NamedTuple):
@@ -46,7 +47,7 @@ Line = Heading | Holding
 
 @dataclass(frozen=True, slots=True)
 class TimeBar:
-    """The share of a holder's TTL that is left."""
+    """The share of a holder's TTL that is left, followed by the remaining time."""
 
     holder: Owner
     style: str
@@ -55,14 +56,16 @@ class TimeBar:
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
         lease = self.holder.lease
         share = min(lease.remaining_ms / max(lease.ttl_ms, 1), 1)
-        half_cells = math.ceil(2 * share * options.max_width)
+        bar_width = options.max_width - TIME_WIDTH
+        half_cells = math.ceil(2 * share * bar_width)
         cells = math.ceil(half_cells / 2)
         if cells:
             yield ProgressBar(2 * cells, half_cells, cells, complete_style=self.style, finished_style=self.style)
 
         # rich's own track differs from the bar only in colour, and looks like the full part on a light background.
         track = "." if options.ascii_only else "·"
-        yield Segment(track * (options.max_width - cells), console.get_style(self.track_style))
+        yield Segment(track * (bar_width - cells), console.get_style(self.track_style))
+        yield Segment(format_remaining(self.holder).rjust(TIME_WIDTH))
 
 
 def render_holders(
@@ -89,6 +92,13 @@ def render_holders(
     return render_panel(body, "Holders", *facts, width=width, height=height, style=style)
 
 
+def measure_holders(view: ClusterView, state: UiState) -> int:
+    """Return the height at which the panel shows all rows, the heading of each group and the column headings."""
+    holdings = list_holdings(view, state)
+    groups = {holding.group for holding in holdings}
+    return max(len(holdings) + len(groups) + 1 + FRAME_HEIGHT, MIN_HEIGHT_FOR_HEADINGS)
+
+
 def _explain_empty_list(view: ClusterView, state: UiState) -> str:
     if state.page.filter_text:
         return "nothing matches the filter"
@@ -106,7 +116,7 @@ def _render_table(
         max_lines -= 1
     lines = _choose_lines(holdings, selected_id, max_lines)
 
-    columns = _make_columns(view, selected_id, width, has_bars=height is not None)
+    columns = _make_columns(view, lines, selected_id, width, has_bars=height is not None)
     if height is not None:
         columns = _fit_names(columns, lines, width)
     return ScrollingTable(
@@ -149,23 +159,25 @@ def _find_position(lines: Sequence[Line], selected_id: str | None) -> int | None
     return None
 
 
-def _make_columns(view: ClusterView, selected_id: str | None, width: int, *, has_bars: bool) -> list[Column[Line]]:
+def _make_columns(
+    view: ClusterView, lines: Sequence[Line], selected_id: str | None, width: int, *, has_bars: bool
+) -> list[Column[Line]]:
     def for_holder(cell: Callable[[Owner], str]) -> Callable[[Line], str]:
         return lambda line: cell(line.holder) if isinstance(line, Holding) and line.holder else ""
 
     columns: list[Column[Line]] = [
         Column("path", _render_path, is_name=True),
         Column("holder", _render_name, is_name=True),
-        Column("held", for_holder(partial(format_hold, view)), width=7, min_screen_width=NARROW, justify="right"),
     ]
-    if has_bars:
+    if mode_width := max(len(_format_sharing(line)) for line in lines):
+        columns.append(Column("mode", _format_sharing, mode_width, NARROW - FRAME_WIDTH))
+    columns.append(Column("held", for_holder(partial(format_hold, view)), 7, NARROW, justify="right"))
+    if has_bars and width >= NARROW - FRAME_WIDTH:
         bar_width = LONG_BAR if width >= MEDIUM else SHORT_BAR
-        columns.append(Column("lease", partial(_render_bar, view, selected_id), bar_width, NARROW - FRAME_WIDTH))
-    return [
-        *columns,
-        Column("left", for_holder(lambda holder: duration(holder.lease.remaining_ms / 1000)), width=6, justify="right"),
-        Column("waiting", _format_waiters, width=7, min_screen_width=NARROW),
-    ]
+        columns.append(Column("remaining", partial(_render_bar, view, selected_id), bar_width + TIME_WIDTH))
+    else:
+        columns.append(Column("remaining", for_holder(format_remaining), width=9, justify="right"))
+    return [*columns, Column("waiting", _format_waiters, width=7, min_screen_width=NARROW)]
 
 
 def _fit_names(columns: Sequence[Column[Line]], lines: Sequence[Line], width: int) -> list[Column[Line]]:
@@ -205,6 +217,10 @@ def _render_bar(view: ClusterView, selected_id: str | None, line: Line) -> Rende
     if view.are_rows_old:
         return TimeBar(line.holder, LABEL, LABEL)
     return TimeBar(line.holder, _choose_style(view, line) or BAR_STYLES.get(line.group, "none"), LABEL)
+
+
+def _format_sharing(line: Line) -> str:
+    return line.row.sharing if isinstance(line, Holding) else ""
 
 
 def _format_waiters(line: Line) -> str:

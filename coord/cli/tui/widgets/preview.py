@@ -59,6 +59,8 @@ def _collect_facts(row: Row, holder: Owner | None) -> dict[str, list[str]]:
         facts["state"] = [row.summary.text]
     if holder is not None:
         facts["holder"] = [holder.name]
+        if row.sharing:
+            facts["mode"] = [row.sharing]
         if holder.info is not None:
             facts["token"] = [str(holder.info.token)]
         ttl = duration(holder.lease.ttl_ms / 1000)
@@ -67,5 +69,6 @@ def _collect_facts(row: Row, holder: Owner | None) -> dict[str, list[str]]:
         else:
             facts["lease"] = [f"a fixed time, {ttl}"]
             facts["keys"] = [znode for znode in holder.lease.znodes if parse_contender(znode) is None]
-    facts["waiting"] = [waiter.name for waiter in row.waiters]
+    has_mixed_modes = len({owner.mode for owner in row.owners}) > 1
+    facts["waiting"] = [f"{waiter.name} ({waiter.mode})" if has_mixed_modes else waiter.name for waiter in row.waiters]
     return facts

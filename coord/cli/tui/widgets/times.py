@@ -25,6 +25,10 @@ def format_clock(at_ms: int, now_ms: int, zone: tzinfo | None) -> str:
     return text.partition("T")[2] if is_today else text
 
 
+def format_remaining(owner: Owner) -> str:
+    return duration(owner.lease.remaining_ms / 1000)
+
+
 def format_hold(view: ClusterView, holder: Owner) -> str:
     """Format the length of a holder's hold. An upper bound begins with ≤."""
     hold = view.find_hold(holder)
