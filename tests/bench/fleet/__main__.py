@@ -104,7 +104,7 @@ def main(*, clients: int, handshake_ms: float, rounds: int, data: Path | None, s
         f"A real handshake with mutual TLS takes {real_cost * 1000:.1f} ms of CPU time with {ssl.OPENSSL_VERSION}.",
         f"{machine()}.",
     ]
-    publish(Report(command, conditions, names, rows), data)
+    publish(Report(command, conditions, names, rows, is_comparison=False), data)
 
 
 def measure(ensemble: Ensemble, scenario: str, clients: int, tally: Path) -> list[float]:

@@ -55,6 +55,8 @@ class Report:
     names: list[str]
     """The candidates. The first is ours, and is compared with the second if there is one."""
     rows: list[Row]
+    is_comparison: bool = True
+    """False if the names are scenarios, whose ratio would mean nothing."""
 
 
 def read(file: Path) -> Report:
@@ -70,7 +72,7 @@ def markdown(report: Report) -> Iterator[str]:
     """Yield the lines of the table, and of the conditions below it."""
     has_floor = any(row.floor is not None for row in report.rows)
     columns = [*report.names, *([FLOOR] if has_floor else [])]
-    has_ratio = any(row.ratio is not None for row in report.rows)
+    has_ratio = report.is_comparison and len(report.names) > 1
     titles = [*columns, *([f"ratio to {report.names[1]}"] if has_ratio else [])]
     yield f"| measurement | {' | '.join(titles)} |"
     yield "|---|" + "--:|" * len(titles)
