@@ -203,6 +203,7 @@ def _make_owner_document(owner: Owner) -> dict[str, Any]:
     return {
         "name": owner.name,
         "part": owner.part_name or None,
+        "mode": owner.mode or None,
         "znode": owner.znode or None,
         "token": None if owner.info is None else owner.info.token,
         "created": None if owner.info is None else format_iso_time(owner.info.created_ms),

@@ -59,6 +59,7 @@ async def test_json_has_the_filtered_list_with_names_and_times(coord_address: st
     assert (holding["kind"], holding["path"], holding["waiting"]) == ("election", "/scheduler", [])
     assert (holder["name"], holder["owner"]["name"], holder["token"]) == ("db7", "web", held.token)
     assert holder["held_since"] == holder["created"] is not None
+    assert holder["mode"] == "exclusive"
 
 
 async def test_znode_that_is_created_again_is_held_since_its_new_creation(coord_address: str) -> None:

@@ -63,7 +63,8 @@ def observe(
         silent = [replace(answer, why_silent=NO_ANSWER) for answer in answers[1:]]
         view = samples.observe(Sample(600.0, [survivor, *silent], None))
     view = replace(view, events=sorted([*view.events, *make_tenure_events(past)]))
-    view = replace(view, losses=[ended for ended in past if ended.is_loss])
+    last_tokens = {ended.path: ended.token for ended in sorted(past, key=lambda ended: ended.token)}
+    view = replace(view, losses=[ended for ended in past if ended.is_loss], last_tokens=last_tokens)
     return flag_trouble(replace(view, rows=[*view.rows, *rows]), TroubleRules(elections=["/kazoo"]))
 
 

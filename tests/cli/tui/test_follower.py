@@ -195,6 +195,23 @@ async def test_hand_overs_displace_no_loss(client: Client, coord_address: str, m
     assert sorted(event.topic for event in view.events) == [Topic.GAP, *[Topic.HAND_OVER] * 3, Topic.LOSS]
 
 
+async def test_successor_of_a_lost_holder_is_remembered_after_its_events(
+    client: Client, coord_address: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(events, "MAX_EVENTS", 2)
+    async with connect(coord_address) as victim:
+        lost = await victim.lock("/first").acquire()
+        await client.delete(lost.znode)
+    async with client.lock("/first") as successor:
+        pass
+    for name in "abc":
+        await hold_briefly(client, name)
+
+    view = await updated(HistoryFollower(), client)
+
+    assert view.last_tokens == {"/first": successor.token}
+
+
 async def test_failed_read_is_named(coord_address: str) -> None:
     async with connect(coord_address) as closed:
         follower = HistoryFollower()

@@ -75,6 +75,7 @@ class HistoryFollower:
         self._changed_locks: dict[Recipe, _ChangedLock] = {}
         self._events = HolderEvents()
         self._lost_tenures: dict[str, Tenure] = {}
+        self._last_tokens: dict[str, int] = {}
         self._held_since: dict[str, int | None] = {}
         self._last_leased: dict[str, int] = {}
         self._blocked: set[str] = set()
@@ -98,6 +99,7 @@ class HistoryFollower:
             rows=self._summaries.add_to([self._demote_blocked(row) for row in view.rows]),
             events=sorted(events),
             losses=sorted(self._lost_tenures.values(), key=lambda tenure: tenure.token, reverse=True),
+            last_tokens=dict(self._last_tokens),
             held_since=dict(self._held_since),
             last_leased={path: max(ms, self._last_leased.get(path, 0)) for path, ms in view.last_leased.items()},
             why_events_missing=self._problem or (HIDDEN if self.is_filtered else ""),
@@ -290,7 +292,9 @@ class HistoryFollower:
 
     def _add_tenures(self, tenures: Iterable[Tenure]) -> None:
         """Record the start times and the events of these tenures. If there are too many losses, drop the oldest."""
-        for tenure in tenures:
+        for tenure in sorted(tenures, key=lambda tenure: tenure.token):
+            if tenure.is_loss or tenure.path in self._last_tokens:
+                self._last_tokens[tenure.path] = max(tenure.token, self._last_tokens.get(tenure.path, 0))
             self._blocked.discard(tenure.znode)
             self._held_since[tenure.znode] = None if tenure.since is None else to_epoch_ms(tenure.since)
             if tenure.owner.kind == "lease":
@@ -303,6 +307,7 @@ class HistoryFollower:
         if len(self._lost_tenures) > 2 * MAX_EVENTS:
             newest_first = sorted(self._lost_tenures.values(), key=_end_ms, reverse=True)
             self._lost_tenures = {identify_tenure(tenure): tenure for tenure in newest_first[:MAX_EVENTS]}
+            self._last_tokens = {loss.path: self._last_tokens[loss.path] for loss in self._lost_tenures.values()}
             self._events.add(make_gap_event(_end_ms(newest_first[MAX_EVENTS]), NOT_LOADED))
 
 

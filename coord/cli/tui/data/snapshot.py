@@ -12,7 +12,7 @@ from coord.cli.tui.data.pollers import open_poller
 from coord.cli.tui.data.samples import Samples
 from coord.cli.tui.data.view import ClusterView
 
-LIST_SECONDS: Final = 10.0  # time limit for the list of leases: about 100 pages from a server that is 100 ms away
+LIST_SECONDS: Final = 10.0  # time limit for each server's list of leases: about 100 pages at a distance of 100 ms
 HISTORY_SECONDS: Final = 10.0  # time limit for the only update of the history
 
 

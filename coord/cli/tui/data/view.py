@@ -111,7 +111,7 @@ class ClusterEvent(NamedTuple):
 
     @property
     def token(self) -> int:
-        """Token of the tenure that has begun or was released, from which `order` is made; at most 0 for others."""
+        """Token of the holder that has acquired or released a lock; at most 0 for other events."""
         return self.order // 2
 
     @property
@@ -318,6 +318,9 @@ class ClusterView:
 
     losses: Sequence[Tenure] = ()
     """Recent tenures of all recipes that ended in a loss, the newest first."""
+
+    last_tokens: Mapping[str, int] = field(default_factory=dict)
+    """For each path in `losses`, the token of its latest holder."""
 
     page: PageData = PageData()
 

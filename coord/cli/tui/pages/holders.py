@@ -25,7 +25,7 @@ from coord.cli.tui.widgets.text import FRAME_HEIGHT, render_panel
 LINES_PER_PROBLEM: Final = 6  # lines of the page for each visible problem
 LINES_PER_EVENT: Final = 7
 MIN_HEIGHT_FOR_EVENTS: Final = 15  # lines below the problems
-TALL: Final = 22  # lines below the problems; on a lower page, the events stay in place while holders come and go
+TALL: Final = 22  # lines below the problems; on a shorter page, the events stay in place while holders come and go
 PREVIEW_HEIGHT: Final = 16  # lines for the facts and a short timeline
 
 
