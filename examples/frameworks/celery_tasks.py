@@ -27,8 +27,6 @@ from coord_client.sync import (
 
 app = Celery("reports")
 
-TEMPORARY_ERRORS = (WaitTimeout, LockLost, ConnectionLost, OperationTimeout, SessionExpired)
-
 
 # Both are keyed by process id, because a forked process must not use its parent's client or lock.
 _clients: dict[int, Client] = {}
@@ -69,7 +67,14 @@ def enqueue_export(customer: int) -> str | None:
     return task_id
 
 
-@app.task(bind=True, acks_late=True, autoretry_for=TEMPORARY_ERRORS, max_retries=None, retry_backoff=True)
+@app.task(
+    bind=True,
+    acks_late=True,
+    reject_on_worker_lost=True,
+    autoretry_for=(WaitTimeout, LockLost, ConnectionLost, OperationTimeout, SessionExpired),
+    max_retries=None,
+    retry_backoff=True,
+)
 def export(task: Task, customer: int) -> None:
     client = get_client()
     client.ensure_path("/exports")

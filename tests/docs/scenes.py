@@ -86,7 +86,7 @@ SCENES: dict[str, dict[str, Scene]] = {
     },
     "coord/docs/guides/elections.md": {
         ".run(send_reminders)": endless("sending reminders"),
-        ".run(serve_as_primary)": endless("serving at", 'address = b"db7:5432"'),
+        ".run(serve_as_primary)": endless("serving at", 'address = "db7:5432"'),
         ".running(send_reminders)": Scene("""
             leads = anyio.Event()
             async def send_reminders(leadership): leads.set()

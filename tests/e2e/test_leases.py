@@ -167,24 +167,42 @@ def test_four_jobs_survive_a_leader_kill_and_a_restart_from_snapshots(
         coord_cluster.kill(coord_cluster.leader())
 
 
+CRASHING_TASKS = """
+import functools, logging, os, celery_tasks
+from celery_tasks import Create, app
+logging.getLogger("celery.worker.request").disabled = True  # it would log the crash with a traceback
+def create(*arguments):
+    if not os.path.exists("crashed"):
+        os.mkdir("crashed")
+        os._exit(1)
+    return Create(*arguments)
+celery_tasks.Create = create
+celery_tasks.connect = functools.partial(celery_tasks.connect, session_timeout=3)
+"""
+
+
 @pytest.mark.needs("ci group")
 def test_celery_task_without_its_lease_is_retried_and_blocks_no_worker(
     coord_address: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The only worker gets the first task while the lock belongs to the second task, which is queued behind it."""
+    """The only worker gets the first task while the lock belongs to the second task, which is queued behind it.
+
+    The worker also dies at its first write, so that task is delivered again after its take-over.
+    """
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("COORD_SERVERS", coord_address)
     monkeypatch.setenv("PYTHONPATH", str(EXAMPLES), prepend=os.pathsep)
     configure_broker(monkeypatch)
     with connect() as client:
         first = call_producer("print(enqueue_export(8))")
-        with client.lock("/locks/exports/8").lease(first).take_over():
-            pass  # an attempt that has failed
+        client.lock("/locks/exports/8").lease(first).release()
         second = call_producer("print(enqueue_export(8))")
 
-        with running("celery -A celery_tasks worker --pool prefork -c 1 -l INFO", stop=signal.SIGKILL) as until:
+        Path("crashing.py").write_text(CRASHING_TASKS)
+        with running("celery -A crashing worker --pool prefork -c 1 -l INFO", stop=signal.SIGKILL) as until:
             until(lambda: Path("log").read_text().count("succeeded") == 2)
 
+        assert Path("crashed").exists()
         assert f"[{first}] retry" in Path("log").read_text()
         assert set(client.get_children("/exports")) == {first, second}
         assert read_owners(client, "/locks/exports/8") == []
@@ -192,9 +210,8 @@ def test_celery_task_without_its_lease_is_retried_and_blocks_no_worker(
 
 PRIMARY = """
 import asyncio, sys, coord_client
-async def main(servers, name):
-    address = name.encode()
-    async with coord_client.connect(servers, name=name) as client:
+async def main(servers, address):
+    async with coord_client.connect(servers) as client:
 {example}
 asyncio.run(main(*sys.argv[1:]))
 """
@@ -203,7 +220,7 @@ asyncio.run(main(*sys.argv[1:]))
 def test_published_address_follows_the_leadership(coord_address: str) -> None:
     [example] = [found for found in examples_in("coord/docs/guides/elections.md") if "register(" in found.text]
     program = PRIMARY.format(example=textwrap.indent(example.text, " " * 8))
-    with connect(coord_address) as client, client.replicated("/services/db") as services, ExitStack() as cleanup:
+    with connect(coord_address) as client, client.replicated("/services/db", str) as services, ExitStack() as cleanup:
         election = client.election("/elections/db")
         candidates: dict[str, subprocess.Popen[bytes]] = {}
         for name in "ab":
@@ -211,20 +228,20 @@ def test_published_address_follows_the_leadership(coord_address: str) -> None:
             cleanup.callback(process.kill)
             candidates[name] = process
             wait_until(lambda: len(election.candidates()) == len(candidates))
-        wait_until(lambda: services.get("primary") == b"a")
+        wait_until(lambda: services.get("primary") == "a")
 
         # The frozen leader's session and record outlive its leadership.
         candidates["a"].send_signal(signal.SIGSTOP)
         client.delete(election.candidates()[0].znode)
-        wait_until(lambda: services.get("primary") == b"b")
+        wait_until(lambda: services.get("primary") == "b")
         candidates["a"].send_signal(signal.SIGCONT)
         wait_until(lambda: len(election.candidates()) == 2)
         services.sync()
-        assert services["primary"] == b"b"
+        assert services["primary"] == "b"
 
         candidates["b"].terminate()
         assert candidates["b"].wait(TEST_TIMEOUT) == 0
-        wait_until(lambda: services.get("primary") == b"a")
+        wait_until(lambda: services.get("primary") == "a")
         assert candidates["a"].poll() is None
 
 

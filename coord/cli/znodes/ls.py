@@ -140,7 +140,7 @@ def _build_table(children: list[_Child]) -> PlainTable:
             continue
         owner = format_id(stat.ephemeral_owner) if stat.ephemeral_owner else "-"
         if ttl_ms is not None:
-            owner = f"ttl={duration(ttl_ms / 1000)}"
+            owner = f"ttl={duration(ttl_ms / 1000)}".replace(" ", "")  # scripts split the line at spaces
         numbers = (str(stat.version), str(stat.data_length), str(stat.num_children))
         table.add_row(*numbers, owner, format_local_time(stat.mtime), name)
     return table

@@ -94,7 +94,9 @@ class Registration:
         elif not stat.ephemeral_owner:
             self._warn("its key has an ordinary record; delete that record")
         elif stat.ephemeral_owner != self._session_id:
-            self._warn("another process has registered its key; give each process its own key")
+            self._warn(
+                "another process has registered its key; give each process its own key, unless they share a lock"
+            )
 
     def _warn(self, reason: object) -> None:
         """Log a warning, but only once until the record is registered again."""
