@@ -1,4 +1,4 @@
-"""The requests for leases. `tests/core/state/test_leases.py` tests the rules of their commands."""
+"""The requests for leases. `tests/core/state/locks/test_leases.py` tests the rules of their commands."""
 
 from collections.abc import Callable
 

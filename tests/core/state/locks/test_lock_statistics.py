@@ -5,8 +5,8 @@ from random import Random
 
 import pytest
 
+from coord.core.state.locks.lock_statistics import LockCounters, TrackedContender
 from coord.core.state.outcomes import STEP, GaveUp
-from coord.core.state.znodes.lock_statistics import LockCounters, TrackedContender
 from coord_protocol.locks import Mark, count_holders, parse_contender
 from coord_protocol.paths import parent_of
 from tests.core.state import make

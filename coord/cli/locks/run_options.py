@@ -11,9 +11,9 @@ import click
 
 from coord.cli.common.acl_option import acl_option
 from coord.cli.common.cluster import ClusterOptions, connection_options
-from coord.cli.common.lock_options import MIN_CONNECT_TIMEOUT
 from coord.cli.common.parameters import Duration
 from coord.cli.common.znode_paths import path_variable
+from coord.cli.locks.acquire_options import MIN_CONNECT_TIMEOUT
 from coord.cli.locks.command_guard import SLACK
 from coord_client import ACL, Client
 from coord_client._connecting import MAX_SESSION_TIMEOUT

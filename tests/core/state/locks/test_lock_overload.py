@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.core.state.znodes.lock_overload import MAX_LOCK_PATH, MAX_RECORDS
+from coord.core.state.locks.lock_overload import MAX_LOCK_PATH, MAX_RECORDS
 from coord_protocol.locks import Mark
 from tests.core.state import make
 from tests.core.state.world import MachineWorld

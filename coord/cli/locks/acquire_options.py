@@ -1,4 +1,4 @@
-"""The options that `coord lock` and `coord lease acquire` share. Unlike `coord.cli.locks`, they do not need Unix."""
+"""The options that `coord lock` and `coord lease acquire` share. Unlike `run_options`, they do not need Unix."""
 
 from typing import Final, Literal, get_args
 

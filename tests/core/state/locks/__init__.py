@@ -1,0 +1,1 @@
+"""Tests of locks and fixed-time leases in the state machine."""
