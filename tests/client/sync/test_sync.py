@@ -7,6 +7,7 @@ import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from contextvars import copy_context
 from types import TracebackType
 from typing import Self
@@ -14,8 +15,10 @@ from typing import Self
 import anyio
 import pytest
 
+import coord_client
 from coord_client._session.dialing import ByteStream, dial_tcp
 from coord_client.sync import Client, Held, Set, connect
+from coord_client.sync._loop import AsyncioLoop
 from coord_client.sync._portal import get_portal
 from coord_client.sync._scope import Scope
 from coord_protocol.address import Address
@@ -193,6 +196,42 @@ def test_thread_can_read_remaining_time_and_loss(client: Client) -> None:
 
     with pytest.raises(LockLost):
         work()
+
+
+@contextmanager
+def pause_loop_until_next_call() -> Iterator[None]:
+    """Keep the portal's event loop from reading its sockets until a thread calls it, or the block ends."""
+    loop = get_portal().loop
+    assert isinstance(loop, AsyncioLoop)
+    paused = threading.Event()
+    ended = threading.Event()
+
+    def pause() -> None:
+        paused.set()
+        wait_until(lambda: bool(loop._posted) or ended.is_set())
+
+    loop._loop.call_soon_threadsafe(pause)
+    try:
+        assert paused.wait(WAIT_TIMEOUT)
+        yield
+    finally:
+        ended.set()
+
+
+def test_check_sees_a_revocation_that_is_still_in_the_socket(client: Client, server: str) -> None:
+    async def revoke(znode: str) -> None:
+        async with coord_client.connect(server) as other:
+            await other.delete(znode)
+            await other.get("/")  # after another round trip, the server has also sent the holder's notification
+
+    held = client.lock("/lock").acquire()
+    znode = held.znode
+
+    with pause_loop_until_next_call():
+        asyncio.run(revoke(znode))
+
+        with pytest.raises(LockLost):
+            held.check()
 
 
 def test_scopes_can_be_left_in_any_order_and_thread(client: Client) -> None:
