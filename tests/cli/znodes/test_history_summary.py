@@ -127,6 +127,7 @@ async def test_revoked_lease_is_lost() -> None:
     assert [loss.example.tenure.name for loss in report.losses] == ["booking"]
 
 
+@pytest.mark.ci
 @on_both_backends
 async def test_periodic_job_is_slow_only_after_an_hour() -> None:
     async with open_clients("runner", "rival") as (_, [runner, rival]), runner.once_per("/job", 60):
@@ -279,6 +280,7 @@ async def deadlock(first: Client, second: Client, paths: tuple[str, str], timeou
             await hold(second, paths[0], timeout=timeout and timeout + 1)
 
 
+@pytest.mark.ci
 @on_both_backends
 async def test_guide_shows_the_real_summary() -> None:
     async with open_clients("pay-1", "pay-2", "pay-3", "pay-4") as (server, clients):

@@ -159,6 +159,7 @@ async def test_many_bad_items_become_dead_letters_as_fast_as_one(autojump_clock:
         assert await queue.dead_letters.size() == 30
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("how", ["release", "error", "stop"])
 async def test_job_names_the_delay_of_its_next_attempt(how: str, autojump_clock: object) -> None:
     server, hours = InlineServer(), 3 * 3600
