@@ -13,8 +13,6 @@ from coord_protocol.requests import OpCode
 from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.opening import client_of
 
-pytestmark = pytest.mark.usefixtures("autojump_clock")
-
 
 async def limit(client: Client, subtree: str, **limits: int) -> None:
     await client.ensure_path(subtree)
@@ -77,7 +75,7 @@ async def test_recalled_refusal_names_no_limit() -> None:
     assert raised.value.op_index == 1
 
 
-async def test_released_lock_counts_for_up_to_ten_seconds() -> None:
+async def test_released_lock_counts_for_up_to_ten_seconds(autojump_clock: object) -> None:
     server = InlineServer()
     async with server.expiring_in_time(), client_of(server) as client:
         await limit(client, "/shop", max_znodes=3)

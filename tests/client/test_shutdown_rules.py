@@ -246,8 +246,7 @@ async def test_task_group_around_the_block_ends_without_an_error_on_asyncio(wait
 
 
 @for_each_wait
-@pytest.mark.usefixtures("autojump_clock")
-async def test_task_outside_the_block_gets_an_error_on_trio(wait: WaitForWork) -> None:
+async def test_task_outside_the_block_gets_an_error_on_trio(wait: WaitForWork, autojump_clock: object) -> None:
     async def work() -> None:
         with anyio.fail_after(7), pytest.raises(ClientClosed, match="inside the block of stop_on_signals"):
             await wait(client)

@@ -59,8 +59,9 @@ async def test_lease_is_acquired_renewed_and_released_in_three_sessions(world: C
 
 
 @pytest.mark.parametrize(("timeout", "commits"), [(None, 3), (0, 4)])
-@pytest.mark.usefixtures("autojump_clock")
-async def test_each_call_takes_one_commit_and_a_timeout_adds_one(timeout: float | None, commits: int) -> None:
+async def test_each_call_takes_one_commit_and_a_timeout_adds_one(
+    timeout: float | None, commits: int, autojump_clock: object
+) -> None:
     server = InlineServer()
     async with client_of(server) as client:
         lease = client.lock("/a/b", timeout=timeout).lease("ann")
@@ -87,8 +88,7 @@ async def test_repeated_acquire_renews_and_no_renewal_shortens() -> None:
 
 
 @pytest.mark.parametrize("permits", [1, 2])
-@pytest.mark.usefixtures("autojump_clock")
-async def test_simultaneous_try_locks_of_one_owner_get_one_lease(permits: int) -> None:
+async def test_simultaneous_try_locks_of_one_owner_get_one_lease(permits: int, autojump_clock: object) -> None:
     server = InlineServer()
     tokens: list[int] = []
     async with client_of(server) as first, client_of(server) as second:
@@ -101,8 +101,9 @@ async def test_simultaneous_try_locks_of_one_owner_get_one_lease(permits: int) -
 
 
 @pytest.mark.parametrize("is_disconnected", [False, True])
-@pytest.mark.usefixtures("autojump_clock")
-async def test_waiters_of_one_owner_get_one_lease_even_behind_another_owner(is_disconnected: bool) -> None:
+async def test_waiters_of_one_owner_get_one_lease_even_behind_another_owner(
+    is_disconnected: bool, autojump_clock: object
+) -> None:
     server = InlineServer()
     tokens: list[int] = []
     async with client_of(server) as first, client_of(server, name="b") as second, anyio.create_task_group() as tasks:
@@ -124,8 +125,9 @@ async def test_waiters_of_one_owner_get_one_lease_even_behind_another_owner(is_d
 
 
 @pytest.mark.parametrize("kind", [{"permits": 2}, {"shared": True}])
-@pytest.mark.usefixtures("autojump_clock")
-async def test_lease_shares_a_lock_with_an_ordinary_holder_of_its_kind(kind: dict[str, Any]) -> None:
+async def test_lease_shares_a_lock_with_an_ordinary_holder_of_its_kind(
+    kind: dict[str, Any], autojump_clock: object
+) -> None:
     server = InlineServer()
     async with client_of(server) as client, client_of(server) as other:
         await client.lock("/lock", **kind).lease("ann").acquire(ttl=60)
@@ -141,8 +143,7 @@ async def test_lease_shares_a_lock_with_an_ordinary_holder_of_its_kind(kind: dic
 
 
 @pytest.mark.parametrize("ending", ["release", "delete"])
-@pytest.mark.usefixtures("autojump_clock")
-async def test_old_handle_cannot_touch_the_owners_next_lease(ending: str) -> None:
+async def test_old_handle_cannot_touch_the_owners_next_lease(ending: str, autojump_clock: object) -> None:
     async with client_of(InlineServer()) as client:
         old = client.lock("/lock").lease("ann")
         new = client.lock("/lock").lease("ann")

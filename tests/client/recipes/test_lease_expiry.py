@@ -77,8 +77,9 @@ async def test_dead_waiter_blocks_the_lock_only_for_its_session_timeout() -> Non
     ("call", "opcode"),
     [("acquire", OpCode.ACQUIRE_LEASE), ("renew", OpCode.RENEW_LEASE)],
 )
-@pytest.mark.usefixtures("autojump_clock")
-async def test_remembered_reply_does_not_report_an_expired_lease(call: str, opcode: OpCode) -> None:
+async def test_remembered_reply_does_not_report_an_expired_lease(
+    call: str, opcode: OpCode, autojump_clock: object
+) -> None:
     server = InlineServer()
     async with (
         server.expiring_in_time(),

@@ -75,9 +75,10 @@ async def test_contenders_get_the_lock_in_order_of_arrival() -> None:
     assert log == ["b begins", "b ends", "c begins", "c ends", "a begins", "a ends"]
 
 
-@pytest.mark.usefixtures("autojump_clock")
 @pytest.mark.parametrize(("shares_object", "expected"), [(True, [1, 3, 2]), (False, [1, 2, 3])])
-async def test_caller_is_overtaken_only_if_it_shares_a_lock_object(shares_object: bool, expected: list[int]) -> None:
+async def test_caller_is_overtaken_only_if_it_shares_a_lock_object(
+    shares_object: bool, expected: list[int], autojump_clock: object
+) -> None:
     order: list[int] = []
 
     async def take(lock: Lock, number: int) -> None:
