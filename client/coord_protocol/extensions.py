@@ -665,34 +665,24 @@ class ReadSnapshotResponse(Record):
 class ProveRequest(Record):
     """Prove that the log is append-only (`coord.core.proofs`).
 
-    `old_size`: size of an earlier head, which the proof extends; 0 for none. `zxid`: a write whose inclusion in the
-    log is to be proven; 0 for none. The server answers `ProofUnavailable` if it has deleted the log that the proof
-    needs.
+    `old_size`: size of an earlier head, which the proof extends; 0 for none. The server answers `ProofUnavailable` if
+    it has deleted the log that the proof needs.
     """
 
     old_size: int64
-    zxid: int64
 
 
 class LogProof(Record):
-    """Current head of the log, with the requested proofs. `consistency` and `inclusion` are concatenated hashes.
+    """Current head of the log, with the requested proof.
 
-    `zxid`, `tree_size`, `root`: see `LogHead`. `consistency`: proof that the current log extends the older
-    log; empty if the older log is longer. `leaf`: number of the entry batch that contains the write, or -1 if
-    the log does not have it. `first_zxid`, `last_zxid`, `term`, `digest`: see `BatchLeaf`. `inclusion`: proof that the
-    log contains this batch.
+    `zxid`, `tree_size`, `root`: see `LogHead`. `consistency`: concatenated hashes which prove that the current log
+    extends the older log; empty if the older log is longer.
     """
 
     zxid: int64
     tree_size: int64
     root: buffer
     consistency: buffer
-    leaf: int64
-    first_zxid: int64
-    last_zxid: int64
-    term: int64
-    digest: buffer
-    inclusion: buffer
 
 
 _DATA_TYPES: Final = (DataType.COUNTER, DataType.MAXIMUM, DataType.REGISTER, DataType.SET, None)

@@ -235,12 +235,13 @@ class Admin:
 
         This *head* is a hash of everything that was committed before the call. Store it outside of the cluster.
         """
-        return await prove(self._client, None, 0)
+        return await prove(self._client, None)
 
-    async def prove(self, head: LogHead | None = None, *, zxid: int = 0) -> LogHead:
-        """Verify that the cluster's log has only been appended to, or that it contains a given write.
+    async def prove(self, head: LogHead | None = None) -> LogHead:
+        """Verify that the connected server's log has only been appended to.
 
-        The client checks the proof itself, and does not trust the server.
+        The client checks the proof itself, and does not trust the server. The proof covers neither snapshots nor the
+        logs of other members.
 
             head = await admin.head()
             await client.put("/config", b"new")
@@ -249,17 +250,16 @@ class Admin:
         Arguments:
 
         - `head`: an earlier head, whose log must be the beginning of the current log. None skips this check.
-        - `zxid`: a write that the log must contain, such as a `Stat.mzxid`. The default, 0, skips this check.
 
-        Returns the current head. Store it for the next call, because servers delete old parts of the log and only
-        guarantee to keep the newest 64 MiB.
+        Returns the current head. Store it for the next call, because a head may become unprovable once the server has
+        written two snapshots after it, or has received one from another member. Each backup writes a snapshot.
 
         Raises:
 
         - `ClusterReset`: the proof fails.
-        - `ProofUnavailable`: the server has already deleted the log after `head`, or the write `zxid`.
+        - `ProofUnavailable`: the server has already deleted the log after `head`. Take a new head with `head()`.
         """
-        return await prove(self._client, head, zxid)
+        return await prove(self._client, head)
 
     async def erase_history(self) -> None:
         """Erase the history of changes on all members, for example after a secret was stored by mistake.

@@ -10,7 +10,7 @@ The client trusts no server: it verifies the proofs itself.
 from __future__ import annotations
 
 from coord.admin.requests import call_extension
-from coord.core.proofs import HASH_BYTES, BatchLeaf, LogHead, is_extension, is_included
+from coord.core.proofs import HASH_BYTES, LogHead, is_extension
 from coord_client import Client
 from coord_protocol.arguments import require_type
 from coord_protocol.errors import ClusterReset, ProtocolError
@@ -18,19 +18,16 @@ from coord_protocol.extensions import LogProof, ProveRequest
 from coord_protocol.requests import OpCode
 
 
-async def prove(client: Client, old: LogHead | None, zxid: int) -> LogHead:
-    """Return the current head, after the server has proven that it extends `old` and contains the write `zxid`.
+async def prove(client: Client, old: LogHead | None) -> LogHead:
+    """Return the current head, after the server has proven that it extends `old`.
 
-    If `old` is None or `zxid` is 0, that part of the proof is left out. Raises `ClusterReset`, `ProofUnavailable`.
+    If `old` is None, nothing is proven. Raises `ClusterReset`, `ProofUnavailable`.
     """
     require_type("head", old, LogHead, optional=True)
-    require_type("zxid", zxid, int)
-    if zxid < 0:
-        raise ValueError(f"zxid is {zxid}; pass the `Stat.mzxid` of a write, or 0")
 
-    await client.sync()  # otherwise the server may not have the write or the old head yet
+    await client.sync()  # otherwise the server may not have the old head yet
     old_size = old.size if old else 0
-    answer = await call_extension(client.session, OpCode.PROVE, ProveRequest(old_size, zxid).encode())
+    answer = await call_extension(client.session, OpCode.PROVE, ProveRequest(old_size).encode())
     proof = LogProof.decode(answer)
 
     head = LogHead(proof.zxid, proof.tree_size, proof.root or b"")
@@ -38,11 +35,6 @@ async def prove(client: Client, old: LogHead | None, zxid: int) -> LogHead:
         raise ProtocolError(f"the server sent an invalid head of its log: {head}")
     if old is not None:
         _check_extension(old, head, _split_hashes(proof.consistency))
-    if zxid:
-        _check_write(zxid, head, proof)
-        # A write whose zxid the old head covers must also be among the old head's batches.
-        if old is not None and zxid <= old.zxid and proof.leaf >= old.size:
-            raise ClusterReset(f"the write of zxid {zxid} was added to the log after zxid {old.zxid}")
     return head
 
 
@@ -55,17 +47,6 @@ def _check_extension(old: LogHead, head: LogHead, path: list[bytes]) -> None:
         )
     if not is_extension(old.size, old.hash, head.size, head.hash, path) or head.zxid < old.zxid:
         raise ClusterReset(f"the log up to zxid {old.zxid} is not the same as before; {causes}")
-
-
-def _check_write(zxid: int, head: LogHead, proof: LogProof) -> None:
-    if proof.leaf < 0:
-        raise ClusterReset(f"the log has no write of zxid {zxid}: it ends at zxid {head.zxid}")
-    batch = BatchLeaf(proof.first_zxid, proof.last_zxid, proof.term, proof.digest or b"")
-    inclusion_path = _split_hashes(proof.inclusion)
-    has_valid_digest = len(batch.digest) == HASH_BYTES
-    is_proven = has_valid_digest and is_included(proof.leaf, batch, head.size, head.hash, inclusion_path)
-    if not is_proven or not batch.first <= zxid <= batch.last:
-        raise ClusterReset(f"the server cannot prove that the log contains the write of zxid {zxid}")
 
 
 def _split_hashes(concatenated: bytes | None) -> list[bytes]:

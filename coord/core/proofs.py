@@ -20,19 +20,6 @@ _LEAF: Final = Struct(">QQQ32s")
 _PARTS: Final = 3
 
 
-class BatchLeaf(NamedTuple):
-    """An entry batch of the log, as a leaf of the Merkle tree."""
-
-    first: int
-    """Zxid of the batch's first entry. `last` is the zxid of its last entry."""
-
-    last: int
-    term: int
-
-    digest: bytes
-    """SHA-256 of the log's hash chain up to and including this batch; 32 bytes."""
-
-
 class LogHead(NamedTuple):
     """Identifies everything that the cluster had committed up to a zxid. `str` and `parse` convert it to and from text.
 
@@ -73,38 +60,16 @@ class LogHead(NamedTuple):
 
 
 def leaf_hash(first: int, last: int, term: int, digest: bytes) -> bytes:
-    """Return the hash of a leaf. The arguments are the fields of a `BatchLeaf`."""
+    """Return the hash of the leaf for the entry batch with the zxids `first` to `last`.
+
+    `digest` is the SHA-256 of the log's hash chain up to and including this batch.
+    """
     return hashlib.sha256(b"\0" + _LEAF.pack(first, last, term, digest)).digest()
 
 
 def node_hash(left: bytes, right: bytes) -> bytes:
     """Return the hash of an inner node from the hashes of its children."""
     return hashlib.sha256(b"\1" + left + right).digest()
-
-
-def is_included(leaf: int, batch: BatchLeaf, size: int, root: bytes, path: Sequence[bytes]) -> bool:
-    """Return whether `path` proves that the tree with this size and root has the batch as leaf number `leaf`, counted
-    from 0 (RFC 9162, 2.1.3.2)."""
-    if not 0 <= leaf < size:
-        return False
-
-    # Hash up to the root. `node` and `last` are the indexes of the current node and the last node in a level.
-    node = leaf
-    last = size - 1
-    computed = leaf_hash(*batch)
-    for sibling in path:
-        if not last:
-            return False
-        if node & 1 or node == last:
-            computed = node_hash(sibling, computed)
-            while node and not node & 1:
-                node >>= 1
-                last >>= 1
-        else:
-            computed = node_hash(computed, sibling)
-        node >>= 1
-        last >>= 1
-    return not last and computed == root
 
 
 def is_extension(old_size: int, old_root: bytes, size: int, root: bytes, path: Sequence[bytes]) -> bool:

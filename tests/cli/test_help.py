@@ -124,8 +124,8 @@ def test_unknown_command_gets_suggestion(typed: str, meant: str) -> None:
         ("ls --depth 1", "need --tree"),
         ("verify", "give either"),
         ("verify . --log", "give either"),
-        ("verify . --zxid 0", "need --log"),
-        ("verify --zxid 0", "need --log"),
+        (f"verify . --head 1:1:{'00' * 32}", "needs --log"),
+        (f"verify --head 1:1:{'00' * 32}", "needs --log"),
     ],
 )
 def test_contradictory_options_are_refused(line: str, message: str) -> None:

@@ -20,7 +20,6 @@ CALLS: dict[str, Callable[[Any], Awaitable[object]]] = {
     "data must be bytes, not int": lambda client: client.transaction(Create("/a", 7)),  # type: ignore[arg-type]
     "ephemeral must be bool, not tuple": lambda client: client.transaction(Create("/a", b"", OPEN_ACL_UNSAFE)),  # type: ignore[arg-type]
     "head must be LogHead, not str": lambda client: Admin(client).prove("1:1:00"),  # type: ignore[arg-type]
-    "zxid must be int, not str": lambda client: Admin(client).prove(zxid="1"),  # type: ignore[arg-type]
     "path must be str, not PosixPath": lambda client: client.get(Path("/a")),
     "path must be str, not bytes": lambda client: client.create(b"/a", sequence=True),
     "version must be int, not NoneType": lambda client: client.delete("/a", None),
@@ -99,9 +98,3 @@ async def test_put_all_refuses_a_single_value(values: Any) -> None:
     async with client_of(InlineServer()) as client:
         with pytest.raises(TypeError, match="/a: put_all takes several values"):
             await client.queue("/a", Any).put_all(values)
-
-
-async def test_proof_of_a_negative_zxid_is_refused() -> None:
-    async with client_of(InlineServer()) as client:
-        with pytest.raises(ValueError, match="zxid is -1"):
-            await Admin(client).prove(zxid=-1)

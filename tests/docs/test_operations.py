@@ -60,9 +60,7 @@ coord rm -r --yes /shop/orders
 """,
     ("backup", "Undo a deletion"): 'coord get --stat "$(cat first)"\n',
     ("backup", "Prove that the log is unchanged"): """
-zxid=$(coord get --stat /shop/kept --json | grep -o '"mzxid": [0-9]*' | cut -d' ' -f2)
-coord verify --log --head "$(cat head)" --zxid "$zxid"
-{ trial verify --log --head "$(cat head)" 2>&1 || true; } | grep 'Error: the log up to'
+{ trial verify --log --head "$(cat head)" 2>&1 || true; } | grep 'contradicts the head: the log up to'
 stop_all
 """,
     ("backup", "Restore a cluster"): """

@@ -1,7 +1,9 @@
 """Clients verify that the log of a cluster was only appended to."""
 
 import shutil
+import sys
 from pathlib import Path
+from subprocess import CompletedProcess
 
 import pytest
 import trio
@@ -29,11 +31,11 @@ async def write(client: Client, count: int) -> None:
                 nursery.start_soon(client.set, "/a", bytes(5000))
 
 
-async def check_all(cluster: LocalCluster, heads: list[LogHead], zxid: int) -> None:
+async def check_all(cluster: LocalCluster, heads: list[LogHead]) -> None:
     for member in cluster.members:
         async with connect(cluster.address(member)) as client:
             for head in heads:
-                newer = await Admin(client).prove(head, zxid=zxid)
+                newer = await Admin(client).prove(head)
                 assert newer.zxid >= head.zxid
                 assert LogHead.parse(str(newer)) == newer
 
@@ -45,21 +47,16 @@ async def test_each_member_proves_all_heads(tmp_path: Path) -> None:
             await client.create("/a")
             first = await Admin(client).head()
             await write(client, 50)
-            zxid = (await client.set("/a", b"mine")).mzxid
             heads = [await Admin(client).head()]
             await write(client, 20)
-            heads.append(await Admin(client).prove(heads[0], zxid=zxid))
-        await check_all(cluster, [first, *heads], zxid)
+            heads.append(await Admin(client).prove(heads[0]))
+        await check_all(cluster, [first, *heads])
 
         for member in cluster.members:
             await cluster.kill(member)
         shutil.rmtree(tmp_path / "member-2")
         await cluster.start()
-        await check_all(cluster, [first, *heads], zxid)
-
-        async with connect(cluster.servers) as client:
-            with pytest.raises(ClusterReset, match="no write of zxid"):
-                await Admin(client).prove(zxid=1 << 40)
+        await check_all(cluster, [first, *heads])
 
 
 def rewrite_log(directory: Path) -> None:
@@ -89,3 +86,47 @@ async def test_rewritten_log_is_detected(tmp_path: Path) -> None:
             assert (await client.get("/account")).data == b"balance=900", "the server does not notice it"
             with pytest.raises(ClusterReset, match="is not the same as before"):
                 await Admin(client).prove(head)
+
+
+async def verify_log(cluster: LocalCluster, members: list[int], head: LogHead) -> CompletedProcess[bytes]:
+    servers = ",".join(str(cluster.address(member)) for member in members)
+    command = [sys.executable, "-m", "coord", "verify", "--log", "--servers", servers, "--head", str(head)]
+    return await trio.run_process(command, capture_stdout=True, capture_stderr=True, check=False)
+
+
+@pytest.mark.ci
+async def test_command_names_unchecked_and_forged_members(tmp_path: Path) -> None:
+    async with running(tmp_path) as cluster:
+        async with connect(cluster.address(1)) as client:
+            await client.create("/account", b"balance=100")
+            head = await Admin(client).head()
+        await cluster.kill(1)
+
+        result = await verify_log(cluster, [1, 2, 3], head)
+        assert result.returncode == 0
+        assert LogHead.parse(result.stdout.decode()).zxid > head.zxid
+        assert f"{cluster.address(1)} was not checked" in result.stderr.decode()
+
+        rewrite_log(tmp_path / "member-1")
+        await cluster.start(1)
+
+        result = await verify_log(cluster, [2, 1, 3], head)
+        assert (result.returncode, result.stdout) == (1, b"")
+        assert f"{cluster.address(1)} contradicts" in result.stderr.decode()
+        assert result.stderr.count(b"contradicts") == 1
+
+
+@pytest.mark.ci
+async def test_lagging_member_does_not_contradict_the_head(tmp_path: Path) -> None:
+    async with running(tmp_path) as cluster:
+        await cluster.kill(1)
+        async with connect(cluster.servers) as client:
+            head = await Admin(client).head()
+        await cluster.kill(2)
+        await cluster.kill(3)
+        await cluster.start_soon(1)  # the member cannot catch up without a quorum
+
+        result = await verify_log(cluster, [1], head)
+
+        assert (result.returncode, result.stdout) == (3, b"")
+        assert f"{cluster.address(1)} was not checked" in result.stderr.decode()

@@ -8,46 +8,75 @@ from coord.admin import Admin
 from coord.cli.common.cluster import ClusterOptions, cluster_options
 from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
 from coord.cli.common.lines import print_lines
-from coord.cli.common.parameters import Parsed, parse_zxid
+from coord.cli.common.parameters import Parsed
 from coord.cli.common.progress import progress_bar
 from coord.core.proofs import LogHead
 from coord.platform import require_unix
+from coord_client import Client
+from coord_protocol.errors import ClusterReset
 
 
 @click.command()
 @click.argument("paths", metavar="[PATH…]", nargs=-1, type=click.Path(exists=True, path_type=Path))
 @click.option("--log", is_flag=True, help="Check the log of a running cluster, and print its current head.")
 @click.option("--head", type=Parsed("HEAD", LogHead.parse), help="With --log: the head that an earlier run printed.")
-@click.option(
-    "--zxid", type=Parsed("ZXID", parse_zxid),
-    help="With --log: a write that the log must contain, such as the mzxid of `coord get --stat`.",
-)  # fmt: skip
 @cluster_options
-def verify(
-    cluster: ClusterOptions, *, paths: tuple[Path, ...], log: bool, head: LogHead | None, zxid: int | None
-) -> None:
+def verify(cluster: ClusterOptions, *, paths: tuple[Path, ...], log: bool, head: LogHead | None) -> None:
     """Check the integrity of backups, data directories, or the log of a running cluster.
 
     Each PATH is a backup, or the data directory of a stopped server. The command verifies all checksums and the log's
     hash chain, so it detects even a single changed byte. It reports the first damage in each PATH, and changes nothing.
 
     --log prints the head of a running cluster: a short text that identifies everything the cluster has committed. Store
-    the head outside the cluster, and pass it as --head next time. The command then checks that the log still begins
-    with everything up to that head.
+    the head outside the cluster, and pass it as --head next time. The command then checks that the log of every listed
+    server still begins with everything up to that head. It names the servers that it could not check on stderr. A load
+    balancer's address checks only one member. The check covers the log, not snapshots.
 
-    Exits with 1 if a backup or a directory is damaged, if a directory has lost data or is in use, or if log entries
-    were changed or removed since --head. Exits with 5 if the server no longer has the log that the proof needs.
+    Exits with 1 if a backup or a directory is damaged, if a directory has lost data or is in use, or if any server
+    contradicts --head. Otherwise, --log succeeds if at least one server proves the head. Exits with 5 if the servers
+    no longer have the log that the proof needs; run the command without --head to get a new head.
     """
-    if not log and (head is not None or zxid is not None):
-        raise click.UsageError("--head and --zxid need --log")
+    if not log and head is not None:
+        raise click.UsageError("--head needs --log")
     if (log and paths) or (not log and not paths):
         raise click.UsageError("give either the PATH of a backup or a data directory, or --log for a running cluster")
 
     if log:
-        current_head = cluster.read(lambda client: Admin(client).prove(head, zxid=zxid or 0))
-        click.echo(current_head)
+        click.echo(_verify_logs(cluster, head))
     else:
         _verify_files(paths)
+
+
+def _verify_logs(cluster: ClusterOptions, head: LogHead | None) -> LogHead:
+    """Check `head` at every listed server, and return the newest of their current heads. Raises `Failure`."""
+
+    async def prove(client: Client) -> LogHead | ClusterReset:
+        try:
+            return await Admin(client).prove(head)
+        except ClusterReset as contradiction:
+            return contradiction
+
+    current_heads: list[LogHead] = []
+    contradictions: list[str] = []
+    exit_codes: list[int] = []
+    for address in cluster.addresses:
+        try:
+            answer = cluster.at(address).read(prove)
+        except Failure as failure:  # includes a lagging member, which times out if it does not catch up
+            click.echo(f"warning: {address} was not checked: {failure.message}", err=True)
+            exit_codes.append(failure.exit_code)
+            continue
+        if isinstance(answer, LogHead):
+            current_heads.append(answer)
+        else:
+            contradictions.append(f"{address} contradicts the head: {answer}")
+
+    if contradictions:
+        raise Failure("\n".join(contradictions), ExitCode.NO)
+    if not current_heads:
+        # A server's refusal has a higher exit code than silence, and tells the operator more.
+        raise Failure("no server could be checked", max(exit_codes))
+    return max(current_heads)
 
 
 def _verify_files(paths: tuple[Path, ...]) -> None:

@@ -96,14 +96,13 @@ class CutLog(msgspec.Struct, frozen=True, gc=False):
 
 
 class ReadProof(msgspec.Struct, frozen=True, gc=False):
-    """Compute the proofs that a client has requested about the log up to `committed`. `ProveRequest` describes
-    `old_size` and `zxid`."""
+    """Compute the proof that a client has requested about the log up to `committed`. `ProveRequest` describes
+    `old_size`."""
 
     answer: "Callable[[LogProof | Index], None]"
     """Called with the proof. If the proof needs deleted entries, it is called with the last deleted index instead."""
     committed: Index
     old_size: int
-    zxid: int
 
 
 class HistoryFile(msgspec.Struct, frozen=True, gc=False):

@@ -15,7 +15,7 @@ from hashlib import sha256
 
 import msgspec
 
-from coord.core.proofs import BatchLeaf, leaf_hash
+from coord.core.proofs import leaf_hash
 from coord.core.raft.types import BEGINNING, Index, LogId, Term
 from coord.server.storage.merkle import MerkleTree
 from coord.server.storage.records import EMPTY_LOG_HASH, LOG_HASH_BYTES
@@ -37,9 +37,6 @@ class LogSummary(msgspec.Struct, frozen=True, gc=False):
 
 EMPTY_SUMMARY = LogSummary(EMPTY_LOG_HASH)
 """Summary of an empty log."""
-
-NO_LEAF = -1
-"""Value of `LogProof.leaf` if the log does not contain the requested write."""
 
 
 class HashChain:
@@ -139,38 +136,28 @@ class HashChain:
         batches = self._leaf_offset + position
         return LogSummary(self._hash_before(position), batches, self._tree.peaks(batches))
 
-    def prove(self, committed: Index, old_size: int, zxid: int) -> LogProof | Index:
+    def prove(self, committed: Index, old_size: int) -> LogProof | Index:
         """Answer a `ProveRequest` for the log up to the committed index. If a proof needs entry batches that are
         deleted, return the last deleted index instead."""
         tree = self._tree
         size = self._leaf_offset + self._find_position(committed + 1)
         last = self._index_before(size)
-        deleted = self._index_before(tree.start)
-        if 0 < old_size < tree.start or 0 < zxid <= deleted:
-            return deleted
+        if 0 < old_size < tree.start:
+            return self._index_before(tree.start)
 
         # Prove that the log extends the tree of `old_size` leaves that the client saw earlier, if any.
         consistency = tree.consistency(old_size, size) if 0 < old_size <= size else []
-        head = last, size, tree.root(size), b"".join(consistency)
+        return LogProof(last, size, tree.root(size), b"".join(consistency))
 
-        # Prove that the log includes the write `zxid`, if the client has named a committed one.
-        if not 0 < zxid <= last:
-            return LogProof(*head, leaf=NO_LEAF, first_zxid=0, last_zxid=0, term=0, digest=b"", inclusion=b"")
-        leaf = self._leaf_offset + self._find_position(zxid)
-        return LogProof(*head, leaf, *self._build_leaf(leaf), b"".join(tree.inclusion(leaf, size)))
-
-    def _build_leaf(self, number: int) -> BatchLeaf:
-        """Return the content of the leaf with this number."""
+    def _leaf_hash(self, number: int) -> bytes:
+        """Return the hash of the leaf with this number."""
         position = number - self._leaf_offset
 
         # The arrays hold the term and the log hash *before* each batch, so this batch's own are at the next position.
         is_last = position + 1 == len(self._firsts)
         term = self.term if is_last else self._terms[position + 1]
         digest = sha256(self._hash_before(position + 1)).digest()
-        return BatchLeaf(self._firsts[position], self._index_before(number + 1), term, digest)
-
-    def _leaf_hash(self, number: int) -> bytes:
-        return leaf_hash(*self._build_leaf(number))
+        return leaf_hash(self._firsts[position], self._index_before(number + 1), term, digest)
 
     # -- positions in the arrays
 

@@ -80,24 +80,6 @@ class MerkleTree:
         """Return the root hash of the tree with the first `size` leaves."""
         return self._range_hash(0, size)
 
-    def inclusion(self, leaf: int, size: int) -> list[bytes]:
-        """Return the proof that the tree with `size` leaves contains this leaf (RFC 6962, 2.1.1)."""
-        assert self.start <= leaf < size, "a proof needs a leaf that is not deleted"
-
-        # Descend from the root to the leaf, and collect each sibling. The proof lists them from the bottom up.
-        first = 0
-        end = size
-        path = []
-        while end - first > 1:
-            middle = first + _left_size(end - first)
-            if leaf < middle:
-                path.append(self._range_hash(middle, end))
-                end = middle
-            else:
-                path.append(self._range_hash(first, middle))
-                first = middle
-        return path[::-1]
-
     def consistency(self, old: int, size: int) -> list[bytes]:
         """Return the proof that the tree with `size` leaves begins with all `old` leaves (RFC 6962, 2.1.2)."""
         assert max(self.start, 1) <= old <= size, "the leaves after the old tree are not deleted"

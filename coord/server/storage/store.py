@@ -255,9 +255,9 @@ class Store:
         return self._wal.hashes.summary_at(log_id)
 
     def prove(self, question: ReadProof) -> LogProof | Index:
-        """Return the proofs that a client has requested. If they need deleted entries, return the last deleted index
+        """Return the proof that a client has requested. If it needs deleted entries, return the last deleted index
         instead (`HashChain.prove`)."""
-        return self._wal.hashes.prove(question.committed, question.old_size, question.zxid)
+        return self._wal.hashes.prove(question.committed, question.old_size)
 
     def cut_log(self, up_to: Index) -> None:
         """Do `release_log` and `remove_segments` in one thread. Raises `DiskFailed`."""

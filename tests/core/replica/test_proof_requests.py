@@ -7,7 +7,7 @@ from coord_protocol.extensions import ProveRequest
 from coord_protocol.requests import OpCode
 from tests.core.world import World
 
-PROOF = ProveRequest(7, 0)
+PROOF = ProveRequest(7)
 
 
 def test_deleted_log_is_named() -> None:

@@ -394,7 +394,7 @@ PROBES: Final[dict[str, Probe]] = {
     "leaseList": _asks((OpCode.LEASE_LIST, extensions.LeaseListRequest("lease", 0, False))),
     "last page of leaseList": _asks((OpCode.LEASE_LIST, extensions.LeaseListRequest("", 1 << 62, False))),
     "status": lambda server: server.ask([(OpCode.STATUS, b"")], times=3),
-    "prove": _asks((OpCode.PROVE, extensions.ProveRequest(0, 0)), code=Code.PROOF_UNAVAILABLE),
+    "prove": _asks((OpCode.PROVE, extensions.ProveRequest(0)), code=Code.PROOF_UNAVAILABLE),
     "readSnapshot": _read_snapshot,
     "snapshot": lambda server: server.ask([(OpCode.SNAPSHOT, b"")], server.operator, times=1),
     # An accepted reconfig refuses the next ones until it is done, so this probe has an old version.

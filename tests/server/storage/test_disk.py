@@ -186,7 +186,7 @@ def test_work_between_writes_costs_no_sync() -> None:
         disk.submit(entry(1))
         assert files.is_reached.wait(WAIT)
         for token in range(2, 10):
-            disk.work([ReadProof(lambda proof: None, Index(token - 1), 0, 0)])
+            disk.work([ReadProof(lambda proof: None, Index(token - 1), 0)])
             disk.submit(entry(token))
 
     assert len(loop.wait_for_answers(8)) == 8

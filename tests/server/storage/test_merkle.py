@@ -4,13 +4,13 @@ from hashlib import sha256
 from itertools import pairwise
 
 import pytest
-from pymerkle import InmemoryTree, verify_consistency, verify_inclusion
+from pymerkle import InmemoryTree, verify_consistency
 
-from coord.core.proofs import BatchLeaf, is_extension, is_included, leaf_hash
+from coord.core.proofs import is_extension, leaf_hash
 from coord.server.storage.merkle import KEPT_LEAVES, MerkleTree
 
 SIZE = 2 * KEPT_LEAVES + 9
-BATCHES = [BatchLeaf(3 * number + 1, 3 * number + 3, 1, sha256(b"%d" % number).digest()) for number in range(SIZE)]
+BATCHES = [(3 * number + 1, 3 * number + 3, 1, sha256(b"%d" % number).digest()) for number in range(SIZE)]
 LEAVES = [leaf_hash(*batch) for batch in BATCHES]
 
 # Leaves and proofs that certificate-transparency and transparency-dev/merkle publish for the tests of implementations.
@@ -63,12 +63,6 @@ def test_independent_library_verifies_every_proof(start: int, independent: Inmem
     for size in range(max(start, 1), SIZE + 1):
         root = independent.get_root(size)
         assert tree.root(size) == root
-        for leaf in range(start, size):
-            path = tree.inclusion(leaf, size)
-            assert is_included(leaf, BATCHES[leaf], size, root, path)
-            proof = independent.prove_inclusion(leaf + 1, size)
-            proof.path = [LEAVES[leaf], *path]
-            verify_inclusion(LEAVES[leaf], root, proof)
         for old in range(max(start, 1), size + 1):
             old_root = independent.get_root(old)
             assert is_extension(old, old_root, size, root, tree.consistency(old, size))
@@ -97,15 +91,6 @@ def test_any_change_refutes_a_proof() -> None:
         assert not is_extension(size, root, old, old_root, path)
         assert not is_extension(old, old_root, old, other, [])
 
-        leaf = old - 1
-        path = tree.inclusion(leaf, size)
-        assert is_included(leaf, BATCHES[leaf], size, root, path)
-        assert not is_included(leaf, BATCHES[leaf]._replace(term=2), size, root, path)
-        assert not is_included(leaf + 1, BATCHES[leaf], size, root, path)
-        assert not is_included(leaf, BATCHES[leaf], size, root, [*path, other])
-        assert not is_included(leaf, BATCHES[leaf], size, root, path[:-1])
-        assert not is_included(-1, BATCHES[leaf], size, root, path)
-
 
 def test_removed_leaves_leave_no_trace() -> None:
     leaves = list(LEAVES)
@@ -133,5 +118,4 @@ def test_growth_computes_each_node_once() -> None:
     assert len(asked) == 10_000 // KEPT_LEAVES * KEPT_LEAVES
     asked.clear()
     tree.consistency(4321, 9999)
-    tree.inclusion(4321, 9999)
-    assert len(asked) <= 8 * KEPT_LEAVES
+    assert len(asked) <= 4 * KEPT_LEAVES

@@ -10,8 +10,8 @@ from tests.server.storage.lives import entries, fetch, file_of, live_store, plac
 from tests.server.storage.simulated import SimulatedFiles
 
 
-def prove(store: Store, committed: int, old_size: int = 0, zxid: int = 0) -> LogProof | Index:
-    return store.prove(ReadProof(lambda proof: None, Index(committed), old_size, zxid))
+def prove(store: Store, committed: int, old_size: int = 0) -> LogProof | Index:
+    return store.prove(ReadProof(lambda proof: None, Index(committed), old_size))
 
 
 def head(store: Store, committed: int) -> LogHead:
@@ -66,8 +66,8 @@ def test_snapshots_keep_heads_provable_until_the_log_is_deleted() -> None:
         deleted = prove(opened, 200, heads[50].size)
         assert isinstance(deleted, int)
         assert 50 < deleted <= 100
-        assert prove(opened, 200, zxid=deleted) == deleted
-        assert isinstance(prove(opened, 200, zxid=deleted + 1), LogProof)
+        assert prove(opened, 200, deleted - 1) == deleted
+        assert isinstance(prove(opened, 200, deleted), LogProof)
 
 
 def test_member_that_received_a_snapshot_has_the_same_log() -> None:

@@ -62,7 +62,7 @@ class ProofRequests:
         connection, asked, reply = self._waiting.popleft()
         on_proof = partial(self._on_proof, connection, reply)
         applied = Index(self._machine.applied_index)
-        self._outbox.disk_work.append(ReadProof(on_proof, applied, asked.old_size, asked.zxid))
+        self._outbox.disk_work.append(ReadProof(on_proof, applied, asked.old_size))
 
     def _on_proof(self, connection: ConnectionId, reply: Reply, proof: LogProof | Index) -> None:
         self._is_disk_busy = False
