@@ -301,12 +301,15 @@ def test_leases_take_at_most_a_quarter_of_the_state(world: MachineWorld, client:
 
 @pytest.mark.parametrize(
     ("constant", "named"),
-    [("lease_operations.LEASES_SHARE", "limits.max_state_bytes"), ("leases.MAX_LEASES_BYTES", "MAX_LEASES_BYTES")],
+    [
+        ("locks.lease_operations.LEASES_SHARE", "limits.max_state_bytes"),
+        ("sessions.leases.MAX_LEASES_BYTES", "MAX_LEASES_BYTES"),
+    ],
 )
 def test_refused_leases_are_logged_once_a_minute(
     world: MachineWorld, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, constant: str, named: str
 ) -> None:
-    monkeypatch.setattr(f"coord.core.state.sessions.{constant}", 0)
+    monkeypatch.setattr(f"coord.core.state.{constant}", 0)
 
     for _ in range(4):
         assert world.session().acquire() == Code.QUOTA_EXCEEDED
