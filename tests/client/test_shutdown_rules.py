@@ -10,11 +10,13 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, asynccontextmanager, closing
 from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from typing import Any
 
 import anyio
 import pytest
 
 from coord_client import Client, ClientClosed, Grant, LockLost, WaitTimeout, connect, stop_on_signals, sync
+from coord_client.recipes._common.contender import OwnContender
 from tests.client.backends import backend_of, on_asyncio, on_both_backends
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of
@@ -315,6 +317,28 @@ async def test_close_logs_the_holders_that_it_cuts_off(caplog: pytest.LogCapture
     with pytest.raises(LockLost):
         await holder
     assert "closing the client cuts off the holders of </busy" in caplog.text
+
+
+@pytest.mark.parametrize("recipe", ["lock", "lock_all", "election"])
+async def test_grant_that_arrives_with_the_cancellation_begins_no_block(
+    recipe: str, monkeypatch: pytest.MonkeyPatch, autojump_clock: object
+) -> None:
+    """trio runs a task that its grant has already woken, even if the task is cancelled meanwhile."""
+    wait_until_granted = OwnContender.wait_until_granted
+
+    async def resume_after_cancellation(*arguments: Any, **options: Any) -> bool:
+        is_granted = await wait_until_granted(*arguments, **options)
+        signal.raise_signal(signal.SIGTERM)
+        with anyio.move_on_after(0.1, shield=True):
+            await anyio.sleep_forever()
+        return is_granted
+
+    monkeypatch.setattr(OwnContender, "wait_until_granted", resume_after_cancellation)
+    async with client_of(InlineServer()) as client:
+        async with stop_on_signals(client), getattr(client, recipe)("/lock", grace_period=10):
+            pytest.fail("the block has begun, and its first await would be cancelled")
+
+        assert await client.lock("/lock").contenders() == []
 
 
 @pytest.mark.e2e

@@ -14,6 +14,7 @@ its other tasks, which may be in their grace periods.
 import asyncio
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from math import inf
 from typing import Final, NoReturn
 
 import anyio
@@ -49,13 +50,15 @@ class Admission:
             return True
         if self._find_pending_cancellation() is not None:
             return False
+        if anyio.current_effective_deadline() == -inf:  # the caller was woken just before its cancellation
+            return False
         return _is_cleaning_up() or not self._grants.is_closing
 
     async def wait_for_lock_admission(self, kind: GrantKind, grace_period: float) -> None:
         """Wait until `admits_lock` is true. The caller must end this wait when the client is closed."""
         while not self.admits_lock(kind, grace_period):
             grant = self._find_pending_cancellation()
-            if grant is None:  # the client is closing
+            if grant is None:  # the client is closing, or the caller is cancelled
                 await anyio.sleep_forever()
             else:
                 await grant.wait_for_transition(_compute_cancellation_arrival(grant))
