@@ -152,11 +152,18 @@ async def test_sessions_are_listed_with_name_and_address(shell: Shell) -> None:
 
         listed = await run(shell, "session", "list")
         documents = (await run(shell, "session", "list", "--json")).document
-        shown = (await run(shell, "lease", "show", hex(client.session_id), "--json")).document
+        shown = (await run(shell, "session", "show", hex(client.session_id), "--json")).document
 
         assert row_of(listed, client.session_id)[-4:] == ["1", "worker", "7", "127.0.0.1"]
         assert all(document["kind"] == "session" for document in documents)
         assert (shown["kind"], shown["znodes"]) == ("session", ["/session-list"])
+
+
+def test_session_is_not_shown_by_a_path(shell: Shell) -> None:
+    refused = shell.ask("session", "show", "/staging")
+
+    assert refused.code == 2
+    assert "is not an id" in refused.stderr
 
 
 def test_lease_is_revoked_by_its_id(shell: Shell) -> None:
