@@ -321,9 +321,10 @@ def _advise_on_starting(cluster: _Cluster, stopped: set[int]) -> str:
     """Return the advice to start the `stopped` voters, or only as many of them as a quorum needs."""
     missing_votes = -cluster.spare_votes(cluster.running)
     are_interchangeable = not cluster.recovering and not cluster.newest.outgoing_voters
+    verb = "resume or restart" if stopped & cluster.linked else "start"  # a frozen process still holds its ports
     if are_interchangeable and 0 < missing_votes < len(stopped):
-        return f"start at least {missing_votes} of {_format_members(stopped)}"
-    return f"start {_format_members(stopped)}"
+        return f"{verb} at least {missing_votes} of {_format_members(stopped)}"
+    return f"{verb} {_format_members(stopped)}"
 
 
 def _spare_votes(voters: set[int], members: Collection[int]) -> int:

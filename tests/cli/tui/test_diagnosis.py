@@ -37,6 +37,7 @@ def status(member: int, others: Mapping[int, MemberStatus], leader: int | None =
             "start member 3",
         ),
         ([status(1, {2: FROZEN, 3: DOWN})], "quorum lost: 1 of 3 members runs", "member 2 keeps its links"),
+        ([status(1, {2: FROZEN, 3: FROZEN})], "quorum lost: 1 of 3 members runs", "next: resume or restart at least 1"),
         ([status(1, {2: DOWN, 3: DOWN, 4: LEARNER})], "quorum lost: 1 of 3 members runs", "member 4 is a learner"),
         ([status(1, {2: LINKED, 3: DOWN, 4: DOWN, 5: DOWN})], "quorum lost: 2 of 5 members run", "member 2 runs"),
         (
