@@ -12,8 +12,10 @@ from coord.admin.policies import DEFAULT_POLICY_TIMEOUT, clear_policy, set_polic
 from coord.admin.proofs import prove
 from coord.admin.requests import call_extension
 from coord.admin.server_status import read_status
+from coord.core.proofs import LogHead
 from coord_client import Client
 from coord_client._operations.policies import get_policy
+from coord_protocol.arguments import require_type
 from coord_protocol.extensions import (
     ChangeMembersRequest,
     EndLeaseRequest,
@@ -29,7 +31,6 @@ from coord_protocol.records import ACL
 from coord_protocol.requests import ANY_VERSION, OpCode
 
 if TYPE_CHECKING:
-    from coord.core.proofs import LogHead
     from coord.core.status import ServerStatus
 
 
@@ -237,7 +238,7 @@ class Admin:
         """
         return await prove(self._client, None)
 
-    async def prove(self, head: LogHead | None = None) -> LogHead:
+    async def prove(self, head: LogHead) -> LogHead:
         """Verify that the connected server's log has only been appended to.
 
         The client checks the proof itself, and does not trust the server. The proof covers neither snapshots nor the
@@ -249,7 +250,7 @@ class Admin:
 
         Arguments:
 
-        - `head`: an earlier head, whose log must be the beginning of the current log. None skips this check.
+        - `head`: an earlier head, whose log must be the beginning of the current log.
 
         Returns the current head. Store it for the next call, because a head may become unprovable once the server has
         written two snapshots after it, or has received one from another member. Each backup writes a snapshot.
@@ -259,6 +260,7 @@ class Admin:
         - `ClusterReset`: the proof fails.
         - `ProofUnavailable`: the server has already deleted the log after `head`. Take a new head with `head()`.
         """
+        require_type("head", head, LogHead)
         return await prove(self._client, head)
 
     async def erase_history(self) -> None:

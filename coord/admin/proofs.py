@@ -12,7 +12,6 @@ from __future__ import annotations
 from coord.admin.requests import call_extension
 from coord.core.proofs import HASH_BYTES, LogHead, is_extension
 from coord_client import Client
-from coord_protocol.arguments import require_type
 from coord_protocol.errors import ClusterReset, ProtocolError
 from coord_protocol.extensions import LogProof, ProveRequest
 from coord_protocol.requests import OpCode
@@ -23,8 +22,6 @@ async def prove(client: Client, old: LogHead | None) -> LogHead:
 
     If `old` is None, nothing is proven. Raises `ClusterReset`, `ProofUnavailable`.
     """
-    require_type("head", old, LogHead, optional=True)
-
     await client.sync()  # otherwise the server may not have the old head yet
     old_size = old.size if old else 0
     answer = await call_extension(client.session, OpCode.PROVE, ProveRequest(old_size).encode())

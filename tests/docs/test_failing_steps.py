@@ -161,6 +161,12 @@ def test_failed_check_of_the_log_keeps_the_stored_head() -> None:
     assert Path("head").read_text() == "stored"
 
 
+def test_first_check_of_the_log_reports_an_outage() -> None:
+    output = paste(find_block("backup", "next-head") + '\necho "exit code $?"')
+
+    assert "exit code 3" in output
+
+
 @pytest.mark.parametrize("prepared", [2, 3])
 def test_zookeeper_keeps_running_unless_the_migrations_wait(prepared: int) -> None:
     Path("migrate.log").write_text("prepared\n" * prepared)

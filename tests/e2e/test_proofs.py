@@ -16,7 +16,7 @@ from coord.core.raft.types import MemberId
 from coord.server.storage.files import RealFiles
 from coord.server.storage.records import segment_name
 from coord.server.storage.recovery import Recovered, recover
-from coord.server.storage.wal import Wal
+from coord.server.storage.wal import SEGMENT_BYTES, Wal
 from coord.testing.local.cluster import LocalCluster, running
 from coord_client import Client, connect
 from coord_protocol.errors import ClusterReset
@@ -88,9 +88,11 @@ async def test_rewritten_log_is_detected(tmp_path: Path) -> None:
                 await Admin(client).prove(head)
 
 
-async def verify_log(cluster: LocalCluster, members: list[int], head: LogHead) -> CompletedProcess[bytes]:
+async def verify_log(cluster: LocalCluster, members: list[int], head: LogHead | None) -> CompletedProcess[bytes]:
     servers = ",".join(str(cluster.address(member)) for member in members)
-    command = [sys.executable, "-m", "coord", "verify", "--log", "--servers", servers, "--head", str(head)]
+    command = [sys.executable, "-m", "coord", "verify", "--log", "--servers", servers]
+    if head is not None:
+        command += ["--head", str(head)]
     return await trio.run_process(command, capture_stdout=True, capture_stderr=True, check=False)
 
 
@@ -117,7 +119,44 @@ async def test_command_names_unchecked_and_forged_members(tmp_path: Path) -> Non
 
 
 @pytest.mark.ci
-async def test_lagging_member_does_not_contradict_the_head(tmp_path: Path) -> None:
+async def test_command_prints_no_head_on_which_the_members_differ(tmp_path: Path) -> None:
+    """With the forged member's head, the next run would blame the intact members."""
+    async with running(tmp_path) as cluster:
+        async with connect(cluster.address(1)) as client:
+            before_forgery = await Admin(client).head()
+            await client.create("/account", b"balance=100")
+            await Admin(client).head()  # waits for this member's disk
+        await cluster.kill(1)
+        rewrite_log(tmp_path / "member-1")
+        await cluster.start(1)
+
+        for first, second, head in [(1, 2, None), (2, 1, before_forgery)]:
+            result = await verify_log(cluster, [first, second], head)
+            assert (result.returncode, result.stdout) == (1, b"")
+            expected = f"{cluster.address(second)} contradicts the server {cluster.address(first)}"
+            assert expected in result.stderr.decode()
+
+
+@pytest.mark.ci
+async def test_lagging_member_catches_up_before_it_proves_the_head(tmp_path: Path) -> None:
+    async with running(tmp_path) as cluster:
+        leader = await cluster.leader()
+        follower = next(member for member in cluster.members if member != leader)
+        async with connect(cluster.address(leader)) as writer, connect(cluster.address(follower)) as checker:
+            cluster.network.isolate(follower)
+            await writer.create("/missed")
+            head = await Admin(writer).head()
+
+            with trio.move_on_after(0.2) as while_lagging:
+                await Admin(checker).prove(head)
+            assert while_lagging.cancelled_caught
+
+            cluster.network.heal()
+            assert await Admin(checker).prove(head) >= head
+
+
+@pytest.mark.ci
+async def test_member_without_a_quorum_is_unchecked(tmp_path: Path) -> None:
     async with running(tmp_path) as cluster:
         await cluster.kill(1)
         async with connect(cluster.servers) as client:
@@ -130,3 +169,31 @@ async def test_lagging_member_does_not_contradict_the_head(tmp_path: Path) -> No
 
         assert (result.returncode, result.stdout) == (3, b"")
         assert f"{cluster.address(1)} was not checked" in result.stderr.decode()
+
+
+@pytest.mark.slow
+async def test_head_stays_provable_until_the_second_snapshot(tmp_path: Path) -> None:
+    no_automatic_snapshots = ("--snapshot-log-bytes", str(4 * SEGMENT_BYTES))
+    async with running(tmp_path, options=no_automatic_snapshots) as cluster:
+        async with connect(cluster.address(1)) as client:
+            value = bytes(1_000_000)
+            for _ in range(SEGMENT_BYTES // len(value) + 2):  # a server deletes only whole segments of its log
+                await client.put("/a", value)
+            head = await Admin(client).head()
+
+        async def snapshot_and_restart() -> None:
+            async with connect(cluster.address(1)) as client:
+                await Admin(client).snapshot()
+            await cluster.kill(1)
+            await cluster.start(1)
+
+        await snapshot_and_restart()
+        assert (await verify_log(cluster, [1], head)).returncode == 0
+
+        await snapshot_and_restart()
+        assert (await verify_log(cluster, [1, 2], head)).returncode == 0, "another member still has the log"
+
+        await cluster.kill(2)
+        result = await verify_log(cluster, [2, 1], head)
+        assert (result.returncode, result.stdout) == (5, b"")
+        assert b"deleted its log" in result.stderr

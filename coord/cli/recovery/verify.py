@@ -1,5 +1,6 @@
 """`coord verify`: check backups, data directories, or the log of a running cluster."""
 
+from collections.abc import Mapping
 from pathlib import Path
 
 import click
@@ -12,7 +13,6 @@ from coord.cli.common.parameters import Parsed
 from coord.cli.common.progress import progress_bar
 from coord.core.proofs import LogHead
 from coord.platform import require_unix
-from coord_client import Client
 from coord_protocol.errors import ClusterReset
 
 
@@ -30,11 +30,12 @@ def verify(cluster: ClusterOptions, *, paths: tuple[Path, ...], log: bool, head:
     --log prints the head of a running cluster: a short text that identifies everything the cluster has committed. Store
     the head outside the cluster, and pass it as --head next time. The command then checks that the log of every listed
     server still begins with everything up to that head. It names the servers that it could not check on stderr. A load
-    balancer's address checks only one member. The check covers the log, not snapshots.
+    balancer's address, or a host name with several addresses, checks only one member. The check covers the log, not
+    snapshots.
 
     Exits with 1 if a backup or a directory is damaged, if a directory has lost data or is in use, or if any server
-    contradicts --head. Otherwise, --log succeeds if at least one server proves the head. Exits with 5 if the servers
-    no longer have the log that the proof needs; run the command without --head to get a new head.
+    contradicts --head or another server. Otherwise, --log succeeds if at least one server proves the head. Exits with 5
+    if the servers no longer have the log that the proof needs; run the command without --head to get a new head.
     """
     if not log and head is not None:
         raise click.UsageError("--head needs --log")
@@ -48,35 +49,44 @@ def verify(cluster: ClusterOptions, *, paths: tuple[Path, ...], log: bool, head:
 
 
 def _verify_logs(cluster: ClusterOptions, head: LogHead | None) -> LogHead:
-    """Check `head` at every listed server, and return the newest of their current heads. Raises `Failure`."""
-
-    async def prove(client: Client) -> LogHead | ClusterReset:
-        try:
-            return await Admin(client).prove(head)
-        except ClusterReset as contradiction:
-            return contradiction
-
-    current_heads: list[LogHead] = []
+    """Check `head` at every listed server, and return a current head on which they agree. Raises `Failure`."""
+    heads = {} if head is None else {"the head": head}
+    new_head = None
     contradictions: list[str] = []
     exit_codes: list[int] = []
     for address in cluster.addresses:
         try:
-            answer = cluster.at(address).read(prove)
+            answer = cluster.at(address).read(lambda client: _prove_all(Admin(client), heads))
         except Failure as failure:  # includes a lagging member, which times out if it does not catch up
             click.echo(f"warning: {address} was not checked: {failure.message}", err=True)
             exit_codes.append(failure.exit_code)
             continue
-        if isinstance(answer, LogHead):
-            current_heads.append(answer)
-        else:
-            contradictions.append(f"{address} contradicts the head: {answer}")
+
+        if isinstance(answer, str):
+            contradictions.append(f"{address} {answer}")
+        elif new_head is None:
+            # The other servers must prove this head too. If it were forged, the next run would blame the intact logs.
+            new_head = answer
+            heads[f"the server {address}, and either one may be wrong"] = new_head
 
     if contradictions:
         raise Failure("\n".join(contradictions), ExitCode.NO)
-    if not current_heads:
+    if new_head is None:
         # A server's refusal has a higher exit code than silence, and tells the operator more.
         raise Failure("no server could be checked", max(exit_codes))
-    return max(current_heads)
+    return new_head
+
+
+async def _prove_all(admin: Admin, heads: Mapping[str, LogHead]) -> LogHead | str:
+    """Return a server's current head, or describe its first contradiction. `heads` has the heads by their names."""
+    if not heads:
+        return await admin.head()
+    for name, head in heads.items():
+        try:
+            current_head = await admin.prove(head)
+        except ClusterReset as error:
+            return f"contradicts {name}: {error}"
+    return current_head
 
 
 def _verify_files(paths: tuple[Path, ...]) -> None:

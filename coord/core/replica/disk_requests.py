@@ -13,7 +13,7 @@ delay the log. The disk executes them in order. Its answers come back as inputs 
   WriteReceived      SnapshotReceived, one for each write
   ReadPieces         PiecesRead: pieces of state of a received snapshot, to be loaded
   CutLog             none; deletes log segments that are older than all snapshots
-  ReadProof          ProofRead: proofs about the log, for a client
+  ReadProof          ProofRead: a proof about the log, for a client
   WriteHistory       HistoryWritten, when the files of the history of changes are durable, or after an error
   ReadHistory        HistoryRead: the content of such a file
 

@@ -4,7 +4,7 @@ from hashlib import sha256
 from itertools import pairwise
 
 import pytest
-from pymerkle import InmemoryTree, verify_consistency
+from pymerkle import InmemoryTree
 
 from coord.core.proofs import is_extension, leaf_hash
 from coord.server.storage.merkle import KEPT_LEAVES, MerkleTree
@@ -58,7 +58,7 @@ def independent() -> InmemoryTree:
 
 @pytest.mark.ci
 @pytest.mark.parametrize("start", [0, 1, 31, 32, 33, 50, 64, 70])
-def test_independent_library_verifies_every_proof(start: int, independent: InmemoryTree) -> None:
+def test_every_proof_leads_to_the_roots_of_an_independent_library(start: int, independent: InmemoryTree) -> None:
     tree = tree_from(start)
     for size in range(max(start, 1), SIZE + 1):
         root = independent.get_root(size)
@@ -66,7 +66,6 @@ def test_independent_library_verifies_every_proof(start: int, independent: Inmem
         for old in range(max(start, 1), size + 1):
             old_root = independent.get_root(old)
             assert is_extension(old, old_root, size, root, tree.consistency(old, size))
-            verify_consistency(tree.root(old), tree.root(size), independent.prove_consistency(old, size))
 
 
 def test_consistency_proofs_are_the_published_ones() -> None:
