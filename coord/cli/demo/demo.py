@@ -47,8 +47,8 @@ def demo(context: click.Context) -> None:
     """Watch a cluster and a pool of workers survive a deployment and the failure of their leaders.
 
     Starts three servers and four workers (examples/worker_pool.py) on this machine, and restarts them one at a time.
-    Then it kills and suspends the leaders, lets a lease expire, and counts the finished jobs. The demo takes half a
-    minute, or longer on a busy machine.
+    Then it kills and suspends the leaders, lets a lease expire, and counts the finished jobs. The demo takes about a
+    minute.
 
     In a terminal, the live holders panel of `coord top` appears below the steps. Piped output is plain text.
 
