@@ -6,7 +6,7 @@ import asyncio
 import os
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
-from typing import Any, Protocol, cast
+from typing import Any, Final, Protocol, cast
 
 import anyio
 import anyio.abc
@@ -16,6 +16,9 @@ from anyio.streams.tls import TLSStream
 from coord_client._runtime.event_loop import running_trio
 from coord_client.renewal import Renewable, TlsContext, read_renewed
 from coord_protocol.address import Address
+
+STREAM_ERRORS: Final = (OSError, anyio.BrokenResourceError, anyio.ClosedResourceError, anyio.EndOfStream)
+"""Errors that report the end of a connection. With TLS, both `receive` and `send` can raise each of them."""
 
 
 class ByteStream(Protocol):
