@@ -41,12 +41,14 @@ Tls: TypeAlias = TlsContext | bool | None
 
 
 async def read_renewed(renewable: Renewable[T_co]) -> T_co:
-    """Return the newest value. If the disk is slow, return the earlier value; a later call gets the new value."""
+    """Return the newest value. If its source is slow or fails, return the earlier value until a later call."""
     outcome = in_daemon_thread(renewable.renew)
     with anyio.move_on_after(RENEWAL_TIMEOUT):
         while not outcome.done():
             await anyio.sleep(POLL)
-    return outcome.result() if outcome.done() else renewable.value
+    if outcome.done() and outcome.exception() is not None:
+        log.error("a renewal has failed; the earlier version stays in use", exc_info=outcome.exception())
+    return renewable.value
 
 
 def tls_files(ca: File | None = None, cert: File | None = None, key: File | None = None) -> Renewable[SSLContext]:

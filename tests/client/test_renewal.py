@@ -3,12 +3,15 @@
 import os
 import threading
 from pathlib import Path
+from typing import Any
 
+import anyio
 import pytest
 
 from coord_client._profiles.settings import choose_settings
 from coord_client.renewal import Renewable, read_renewed, read_tls_files
 from tests.certificates import Authority
+from tests.waiting import WAIT_TIMEOUT
 
 
 def test_certificate_and_key_are_replaced_one_after_the_other(tmp_path: Path) -> None:
@@ -39,6 +42,17 @@ async def test_disk_that_hangs_delays_no_connection() -> None:
 
     assert [await read_renewed(renewable), await read_renewed(renewable)] == ["first", "first"]
     released.set()
+
+
+@pytest.mark.parametrize("options", [{}, {"errors": (OSError,)}])
+async def test_any_error_of_the_function_is_logged_and_keeps_the_earlier_value(
+    options: dict[str, Any], caplog: pytest.LogCaptureFixture
+) -> None:
+    renewable = Renewable("the value", ["first"].pop, **options)
+
+    with anyio.fail_after(WAIT_TIMEOUT):
+        while "pop from empty list" not in caplog.text:  # a busy machine may miss the outcome of a renewal
+            assert await read_renewed(renewable) == "first"
 
 
 def test_new_credentials_of_a_profile_are_used_only_for_the_same_servers(

@@ -20,3 +20,11 @@ def test_forced_renewal_during_a_read_happens_at_the_next_call(tmp_path: Path) -
     assert renewable.renew(force=True) == 1
     assert renewable.renew() == 2
     assert renewable.renew() == 2
+
+
+def test_error_of_any_class_causes_one_warning_even_without_a_message() -> None:
+    warnings: list[str] = []
+    renewable = Renewable("the password", iter(["first"]).__next__, warn=warnings.append)
+
+    assert [renewable.renew(), renewable.renew()] == ["first", "first"]
+    assert warnings == ["cannot renew the password; the earlier version stays in use: StopIteration()"]

@@ -9,7 +9,7 @@ A login is an item of `auth` with one of these schemes:
 from __future__ import annotations
 
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from concurrent.futures import Future
 from functools import partial
 from importlib.util import find_spec
@@ -22,6 +22,7 @@ from coord_protocol import digest_md5
 from coord_protocol.arguments import wrong_type
 from coord_protocol.dns import POLL, in_daemon_thread
 from coord_protocol.errors import AuthFailed
+from coord_protocol.requests import SASL_SCHEMES
 
 DEFAULT_SERVICE: Final = "zookeeper"
 
@@ -48,11 +49,16 @@ _abandoned: dict[tuple[str, str], _FirstStep] = {}
 step, because a new step would be just as slow."""
 
 
-class NoTicket(Exception):
-    """Kerberos has no ticket for the server. This can change, because a KDC may return, and `kinit` may run."""
+def encode_credentials(identities: Iterable[object]) -> list[tuple[str, bytes]]:
+    """Check the items of `auth`, and return their schemes and encoded data. Raises `TypeError` and `ValueError`."""
+    credentials = [_encode_identity(identity) for identity in identities]
+    for scheme, data in credentials:
+        if scheme in SASL_SCHEMES:
+            check_login(scheme, data)
+    return credentials
 
 
-def encode_credentials(identity: object) -> tuple[str, bytes]:
+def _encode_identity(identity: object) -> tuple[str, bytes]:
     """Return the scheme and the encoded credentials of an item of `auth`. Raises `TypeError`."""
     match identity:
         case (str(scheme), str(text)):
@@ -75,7 +81,7 @@ def check_login(scheme: str, data: bytes) -> None:
 
 
 async def log_in(scheme: str, data: bytes, host: str, exchange: Exchange) -> None:
-    """Log in at the server `host`. Raises `AuthFailed`, `NoTicket`, and the errors of `exchange`."""
+    """Log in at the server `host`. Raises `AuthFailed`, and the errors of `exchange`."""
 
     async def next_token(token: bytes) -> bytes:
         answer = await exchange(token)
@@ -165,10 +171,10 @@ def _start_gssapi_call(function: Callable[[], T]) -> Future[T]:
         try:
             return function()
         except (GSSError, GeneralError) as error:
-            raise NoTicket(
-                f"Kerberos: {error}; run `kinit` if `klist` shows no valid ticket. The credentials name the server, not"
-                " the user: connect to the HOST of its principal SERVICE/HOST with kerberos:SERVICE, or give"
-                " kerberos:SERVICE/HOST@REALM"
+            raise AuthFailed(
+                detail=f"Kerberos: {error}; run `kinit` if `klist` shows no valid ticket. The credentials name the"
+                " server, not the user: connect to the HOST of its principal SERVICE/HOST with kerberos:SERVICE, or"
+                " give kerberos:SERVICE/HOST@REALM"
             ) from None
 
     return in_daemon_thread(call)
