@@ -147,7 +147,7 @@ class _Leaders(Stream[Contender | None]):
         self._client = client
         self._path = path
         self._latest: Contender | EllipsisType | None = ...
-        """The value that was yielded last, which may be None; `...` before the first value."""
+        """The leader that was read last, which may be None; `...` before the first value."""
 
     def close(self) -> None:
         self._has_scope_ended = True
@@ -157,8 +157,9 @@ class _Leaders(Stream[Contender | None]):
             if self._latest is not ...:  # the first value is yielded without waiting
                 await retry_forever(partial(self._wait_for_change, self._latest))
             leader = await retry_forever(partial(read_first_contender, self._client, self._path))
-            if self._is_new(leader):
-                self._latest = leader
+            is_new = self._is_new(leader)
+            self._latest = leader  # after a loss of data, a leader with the same token and name has another znode
+            if is_new:
                 return leader
         raise StopAsyncIteration
 

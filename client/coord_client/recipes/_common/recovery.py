@@ -58,7 +58,7 @@ async def delete_together(client: BaseClient, deletions: Sequence[Callable[[], A
 
 async def _keep_deleting(client: BaseClient, delete: Callable[[], Awaitable[None]]) -> None:
     """Retry `delete` until it succeeds, or until the session changes after a refusal."""
-    session_id = client.session_id
+    expiries = client.session.lifetime.expiries
     has_warned = False
     while True:
         try:
@@ -72,7 +72,7 @@ async def _keep_deleting(client: BaseClient, delete: Callable[[], Awaitable[None
                 has_warned = True
 
         await anyio.sleep(REFUSAL_PAUSE)
-        if client.session_id != session_id:
+        if client.session.lifetime.expiries != expiries:
             return
 
 

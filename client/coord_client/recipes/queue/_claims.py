@@ -38,7 +38,8 @@ class ItemClaim(NamedTuple):
     path: str
     """Path of the claim's znode."""
     token: int
-    session_id: int
+    expiries: int
+    """`SessionLifetime.expiries` during the session that owns the claim."""
     attempt: int
     data: bytes | None
     """Data of the item; None if the client may not read the item."""
@@ -70,8 +71,11 @@ class Claims:
     async def require_coord(self) -> None:
         await self._client.session.require_extensions(f"{self.directory}: a queue needs coord's servers")
 
-    async def settle(self, claim_path: str, verdict: SettleDecision) -> None:
-        """End the claim at `claim_path`. Raises `NoNode` if the claim has already ended."""
+    async def settle(self, claim_path: str, expiries: int, verdict: SettleDecision) -> None:
+        """End the claim with this `ItemClaim.path` and `ItemClaim.expiries`. Raises `NoNode` if it has ended."""
+        if expiries != self._client.session.lifetime.expiries:
+            raise NoNode(claim_path)  # in a cluster that has lost data, another client's claim may have the same path
+
         if verdict.is_attempt:
             operations = [build_settlement(claim_path, verdict)]
         else:
@@ -184,7 +188,7 @@ class Claims:
 
         await session.wait_connected()
         await self.require_coord()
-        session_id = session.session_id
+        expiries = session.lifetime.expiries
         request.is_session_bound = True
         try:
             response = _decode_response(await session.call(request))
@@ -192,14 +196,14 @@ class Claims:
                 return watch if response.is_watched else None
 
             path = session.chroot.to_client(response.path)
-            claim = ItemClaim(path, request.zxid, session_id, response.attempt, response.data, response.error, watch)
+            claim = ItemClaim(path, request.zxid, expiries, response.attempt, response.data, response.error, watch)
             if response.is_watched and response.data is not None:
                 return claim
             return await self._complete_claim(claim)
         except BaseException:
             watch.cancel()
             if request.xid and not request.err:  # it was sent and not refused, so it may have claimed an item
-                await delete_eventually(self._client, partial(self._undo, request))
+                await delete_eventually(self._client, partial(self._undo, request, expiries))
             raise
 
     async def _complete_claim(self, claim: ItemClaim) -> ItemClaim | None:
@@ -222,7 +226,7 @@ class Claims:
             return claim._replace(data=None)
         return claim._replace(data=data, error=error.decode(errors="replace"), watch=watch)
 
-    async def _undo(self, request: Request) -> None:
+    async def _undo(self, request: Request, expiries: int) -> None:
         """Give back the item of a claim whose caller has stopped waiting. The attempt does not count."""
         session = self._client.session
         await session.wait_for_outcome(request)
@@ -231,7 +235,7 @@ class Claims:
 
         response = _decode_response(request)
         if response.path:
-            await self.settle(session.chroot.to_client(response.path), SettleDecision(Settlement.UNDO))
+            await self.settle(session.chroot.to_client(response.path), expiries, SettleDecision(Settlement.UNDO))
 
 
 async def _wait_for_item(watch: Watch | None, deadline: float) -> bool:

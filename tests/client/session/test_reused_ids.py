@@ -1,0 +1,95 @@
+"""A cluster that has started again without data gives out the same session ids, zxids and paths again."""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import anyio
+import pytest
+from trio.testing import MockClock
+
+from coord_client import Client, LockLost
+from coord_client._connecting import open_client
+from coord_protocol.address import Address
+from coord_protocol.requests import OpCode
+from tests.client.inline_server import InlineServer, Link
+
+
+class Cluster:
+    """A server that can lose its data. As a local cache, it does so between the next grant and that grant's block."""
+
+    def __init__(self) -> None:
+        self.server = InlineServer()
+        self._has_lost_data = False
+
+    async def dial(self, address: Address) -> Link:
+        return await self.server.dial(address)
+
+    async def lose_data(self) -> None:
+        """Replace the server, and wait until its client has got the same session id again."""
+        old = self.server
+        self.server = InlineServer()
+        self.server.replace_cluster_id()
+        self._has_lost_data = True
+        old.cut_all()
+        await anyio.sleep(15)
+        assert list(self.server.sessions) == list(old.sessions)[:1]
+
+    def is_behind(self, zxid: int) -> bool:
+        return not self._has_lost_data
+
+    async def catch_up(self, zxid: int) -> None:
+        if not self._has_lost_data:
+            with anyio.CancelScope(shield=True):
+                await self.lose_data()
+
+
+@asynccontextmanager
+async def connected() -> AsyncIterator[tuple[Cluster, Client]]:
+    cluster = Cluster()
+    async with open_client("a:1", dial=cluster.dial) as client:
+        yield cluster, client
+
+
+async def test_lock_that_the_old_cluster_has_granted_is_requested_again(autojump_clock: MockClock) -> None:
+    async with connected() as (cluster, client):
+        with client.session.local_caches.register(cluster, "/cache"):
+            held = await client.lock("/lock").acquire()
+
+        assert held.znode in cluster.server.znodes
+
+
+async def test_lease_of_the_old_cluster_is_not_taken_over(autojump_clock: MockClock) -> None:
+    async with connected() as (cluster, client):
+        lease = client.lock("/lock").lease("owner")
+        await lease.acquire(ttl=60)
+
+        with client.session.local_caches.register(cluster, "/cache"), pytest.raises(LockLost):
+            await lease.take_over().__aenter__()
+
+        assert cluster.server.count(OpCode.DELETE) == 0
+
+
+async def test_item_of_the_old_cluster_is_neither_processed_nor_given_back(autojump_clock: MockClock) -> None:
+    """Giving it back could end another client's claim, which may have the same path in the new cluster."""
+    async with connected() as (cluster, client):
+        await client.queue("/jobs").put(b"")
+
+        with client.session.local_caches.register(cluster, "/cache"), pytest.raises(LockLost):
+            await client.queue("/jobs").take().__aenter__()
+
+        assert cluster.server.count(OpCode.MULTI) == 0
+
+
+async def test_leader_watch_follows_a_leader_with_a_reused_token(autojump_clock: MockClock) -> None:
+    async with connected() as (cluster, client), client.election("/leader").watch_leader() as leaders:
+        await client.create("/other")  # takes a zxid, as the first ping in the new cluster does
+        old = await client.election("/leader").acquire()
+        await leaders.next()
+        await cluster.lose_data()
+        new = await client.election("/leader").acquire()
+        assert new.token == old.token
+
+        with anyio.move_on_after(1):
+            await leaders.next()
+
+        assert cluster.server.count(OpCode.FIRST_CONTENDER) == 1
