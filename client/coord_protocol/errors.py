@@ -373,7 +373,10 @@ class SessionExpired(CoordError):
 
 
 class ClientClosed(CoordError):
-    """The client was closed before or during the call. Open a new client with `connect`."""
+    """The client was closed before or during the call. Open a new client with `connect`.
+
+    If a fatal error has closed the client, the message names that error, and `__cause__` is that error.
+    """
 
     code = Code.CONNECTION_LOSS
 

@@ -7,6 +7,13 @@ class PicklableError(Exception):
     def __reduce__(self) -> tuple[object, ...]:
         return _restore_error, (type(self), self.args), self.__dict__
 
+    def __copy__(self) -> "PicklableError":
+        """Return a copy that keeps the cause. Pickling drops the cause, which may not be picklable."""
+        error = _restore_error(type(self), self.args)
+        error.__dict__.update(self.__dict__)
+        error.__cause__ = self.__cause__
+        return error
+
 
 def _restore_error(kind: type[PicklableError], args: tuple[object, ...]) -> PicklableError:
     error = kind.__new__(kind)

@@ -38,7 +38,7 @@ def get_client() -> Client:
     pid = os.getpid()
     lock = _connect_locks.setdefault(pid, threading.Lock())
     with lock:
-        if pid not in _clients:
+        if pid not in _clients or _clients[pid].is_closed:  # a fatal error closes a client
             _clients[pid] = connect(name=f"celery {pid}")
         return _clients[pid]
 

@@ -35,6 +35,13 @@ async def conflict(request: Request, error: Exception) -> JSONResponse:
     return JSONResponse({"error": type(error).__name__}, status_code=409)
 
 
+@app.get("/healthz")
+async def check_liveness(request: Request) -> JSONResponse:
+    """Fail if a fatal error has closed a client. Pass during an outage of the cluster, which a restart cannot cure."""
+    is_alive = not request.state.client.is_closed and not request.state.sync_client.is_closed
+    return JSONResponse({"alive": is_alive}, status_code=200 if is_alive else 503)
+
+
 async def order_lock(request: Request, number: int) -> AsyncIterator[Held]:
     async with request.state.client.lock(f"/locks/orders/{number}", timeout=0) as held:
         yield held

@@ -21,10 +21,18 @@ class Relay:
         self._flows = threading.Event()
         self._flows.set()
         self._sockets = [listener]
+        self._clients: list[socket.socket] = []
 
     def hold(self) -> None:
         """Stop forwarding. The connections stay open, so neither side is notified."""
         self._flows.clear()
+
+    def cut(self, last_bytes: bytes = b"") -> None:
+        """Send `last_bytes` to the clients and end their connections, without the closing message of TLS."""
+        for client in self._clients.copy():
+            with suppress(OSError):
+                client.sendall(last_bytes)
+                client.shutdown(socket.SHUT_WR)
 
     def accept(self) -> None:
         """Serve connections until the listener is closed."""
@@ -35,6 +43,7 @@ class Relay:
             except OSError:
                 return
             self._sockets += [client, server]
+            self._clients.append(client)
             for one, other in ((client, server), (server, client)):
                 threading.Thread(target=self._pump, args=(one, other), daemon=True).start()
 

@@ -103,6 +103,7 @@ SCENES: dict[str, dict[str, Scene]] = {
                 return get_client()
             with ThreadPoolExecutor(8) as pool:
                 assert len({id(client) for client in pool.map(first_request, range(8))}) == 1
+            get_client().close()
             write_report()
             """,
             prints="writing, with token",

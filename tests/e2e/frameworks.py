@@ -20,9 +20,9 @@ EXAMPLES = Path(__file__).parents[2] / "examples" / "frameworks"
 
 @contextmanager
 def running(
-    command: str, *descriptors: int, stop: int = signal.SIGTERM
+    command: str, *descriptors: int, stop: int = signal.SIGTERM, may_fail: bool = False
 ) -> Iterator[Callable[[Callable[[], bool]], None]]:
-    """Run a Python module, which must log no traceback. Yields a function that waits for a condition."""
+    """Run a Python module, and yield a function that waits for a condition. Only `may_fail` allows a traceback."""
     log = Path("log")
     arguments = [sys.executable, "-m", *command.split()]
     with (
@@ -33,7 +33,7 @@ def running(
             yield lambda condition: wait_while_running(condition, process, log)
         finally:
             os.killpg(process.pid, stop)
-    assert "Traceback" not in log.read_text()
+    assert may_fail or "Traceback" not in log.read_text()
 
 
 def post(listener: socket.socket, path: str) -> str:
@@ -41,6 +41,13 @@ def post(listener: socket.socket, path: str) -> str:
     with closing(HTTPConnection(host, port, timeout=TEST_TIMEOUT)) as connection:
         connection.request("POST", path)
         return connection.getresponse().read().decode()
+
+
+def get_status(listener: socket.socket, path: str) -> int:
+    host, port = listener.getsockname()
+    with closing(HTTPConnection(host, port, timeout=TEST_TIMEOUT)) as connection:
+        connection.request("GET", path)
+        return connection.getresponse().status
 
 
 def configure_broker(monkeypatch: pytest.MonkeyPatch) -> Path:

@@ -20,8 +20,9 @@ import pytest
 from coord.testing.local.ports import free_ports
 from coord_client.sync import Client, connect
 from tests.e2e.clusters import TEST_TIMEOUT
-from tests.e2e.frameworks import EXAMPLES, configure_broker, post, running
-from tests.servers import wait_while_running
+from tests.e2e.frameworks import EXAMPLES, configure_broker, get_status, post, running
+from tests.servers import coord_command, wait_while_running
+from tests.servers import serving as serving_coord
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("ci group")]
@@ -65,6 +66,34 @@ def test_fastapi_fails_only_the_request_that_lost_its_lock(client: Client, liste
     with running(f"uvicorn --fd {descriptor} fastapi_app:app", descriptor) as until, ThreadPoolExecutor(1) as pool:
         lose_lock("orders")
         lose_lock("invoices")
+
+
+def test_fastapi_is_alive_in_an_outage_but_not_after_a_fatal_error(
+    listener: socket.socket, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    directory = tmp_path / "server"
+    directory.mkdir()
+    users = directory / "users.json"
+    users.touch(0o600)
+    users.write_text('{"ann": "old"}')
+    command = coord_command(address, directory, "--sasl-users", str(users))
+    monkeypatch.setenv("COORD_SERVERS", address)
+    monkeypatch.setenv("COORD_AUTH", "sasl:ann:old")
+
+    descriptor = listener.fileno()
+    with (
+        serving_coord(command, address, directory) as server,
+        running(f"uvicorn --fd {descriptor} fastapi_app:app", descriptor, may_fail=True) as until,
+    ):
+        assert get_status(listener, "/healthz") == 200
+        server.kill()
+        until(lambda: "no connection for" in Path("log").read_text())
+        assert get_status(listener, "/healthz") == 200
+
+        users.write_text('{"ann": "new"}')
+        with serving_coord(command, address, directory):
+            until(lambda: get_status(listener, "/healthz") == 503)
 
 
 def test_pytest_asyncio_fixtures_open_and_close_their_scopes(monkeypatch: pytest.MonkeyPatch) -> None:

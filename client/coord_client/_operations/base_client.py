@@ -102,7 +102,16 @@ class BaseClient:
 
         Returns a context manager for a `Stream` that delivers the current `SessionState`, and then each later state.
         """
+        self.session.require_own_loop()
         return self.session.states.observe()
+
+    @property
+    def is_closed(self) -> bool:
+        """Whether the client is closed for good, by the application or after a fatal error. Any thread may read this.
+
+        It stays False during an outage of the cluster, so it suits a liveness check.
+        """
+        return self.session.is_closed
 
     @property
     def session_id(self) -> int:
@@ -534,7 +543,7 @@ class BaseClient:
 
     async def _read_with_watch(self, read: Callable[[Watch], Awaitable[T]]) -> tuple[T, Watch]:
         """Call `read` with a new watch, and return its result and the watch. Cancel the watch if the read fails."""
-        watch = Watch(self.session.require_answer)
+        watch = Watch(self.session.require_answer, self.session.loop)
         try:
             return await read(watch), watch
         except BaseException:

@@ -229,6 +229,7 @@ class ChangeStream(Stream[ChangeSet]):
         self._reader.stop_watching()
 
     async def __anext__(self) -> ChangeSet:
+        self._session.require_own_loop()
         await anyio.lowlevel.checkpoint()
         while not self._has_scope_ended:
             self._reader.cursor.lineage.raise_if_lost(self.path)

@@ -91,6 +91,15 @@ def withdraw_cancellation_by_asyncio() -> bool:
     return True
 
 
+def without_cancellations(error: BaseException) -> BaseException | None:
+    """Return the part of an error that is not a cancellation, or None. A group of a single error is unwrapped."""
+    remainder: BaseException | None
+    _, remainder = BaseExceptionGroup("", [error]).split(anyio.get_cancelled_exc_class())
+    while isinstance(remainder, BaseExceptionGroup) and len(remainder.exceptions) == 1:
+        remainder = remainder.exceptions[0]
+    return remainder
+
+
 def current_clock() -> Callable[[], float]:
     """Return a function like `anyio.current_time` for the running loop, which any thread may call."""
     trio = running_trio()
@@ -109,12 +118,29 @@ def event_class() -> type[Event]:
     return asyncio.Event if trio is None else trio.Event
 
 
-def loop_getter() -> Callable[[], object]:
-    """Return a function that identifies the running event loop, for loops of the same library as the current loop."""
-    if (trio := running_trio()) is not None:
-        getter: Callable[[], object] = trio.lowlevel.current_trio_token
-        return getter
-    return asyncio.get_running_loop
+class OwnLoop:
+    """The event loop in which this object was created.
+
+    A caller from another loop must be refused before it starts a task or waits for an event. Otherwise the error would
+    be raised later in one of the client's own tasks, and would close the client.
+    """
+
+    def __init__(self) -> None:
+        trio = running_trio()
+        self._get_running_loop = asyncio.get_running_loop if trio is None else trio.lowlevel.current_trio_token
+        self._loop = self._get_running_loop()
+
+    def require(self) -> None:
+        """Raise `RuntimeError` unless the caller runs in this loop."""
+        try:
+            is_own = self._get_running_loop() is self._loop
+        except RuntimeError:  # this thread runs no event loop, or a loop of the other library
+            is_own = False
+        if not is_own:
+            raise RuntimeError(
+                "this client belongs to another event loop, thread or process; call connect() again here, or share a"
+                " client of coord_client.sync between threads"
+            )
 
 
 def new_event() -> Event:
@@ -131,6 +157,7 @@ class Mailbox(Stream[T]):
         self._items: deque[T] = deque()
         self._arrived = new_event()
         self._is_closed = False
+        self._loop = OwnLoop()
 
     def put(self, item: T) -> bool:
         """Add an item. Return False, without adding it, if the mailbox is full or closed."""
@@ -174,6 +201,7 @@ class Mailbox(Stream[T]):
         return bool(self._items)
 
     async def __anext__(self) -> T:
+        self._loop.require()
         await anyio.lowlevel.checkpoint()
         while not self._items:
             if self._is_closed:

@@ -29,8 +29,8 @@ class SessionState(Enum):
     SUSPENDED = "suspended"
     """The client has no connection, and looks for a server. The session may still be alive."""
     LOST = "lost"
-    """The session has ended, with its ephemeral znodes, locks and watches. The client starts a new session, unless a
-    server has refused its credentials."""
+    """The session has ended, with its ephemeral znodes, locks and watches. The client starts a new session, unless it
+    is closed."""
 
 
 class StateBroadcast:
@@ -38,6 +38,8 @@ class StateBroadcast:
 
     def __init__(self) -> None:
         self.current = SessionState.SUSPENDED
+        self.failure: BaseException | None = None
+        """The error of a background task that closes the client, or None."""
         self._readers: list[Mailbox[SessionState]] = []
         self._changed = new_event()
         self._is_closed = False
@@ -60,11 +62,19 @@ class StateBroadcast:
             scope.cancel()
         self._wake_waiting()
 
+    def build_closed_error(self, *, definite: bool) -> ClientClosed:
+        """Return the error for a call to the closed client. After a failure, it has that failure as its cause."""
+        if self.failure is None:
+            return ClientClosed(definite=definite)
+        error = ClientClosed(f"the client is closed after an error: {self.failure!r}", definite=definite)
+        error.__cause__ = self.failure
+        return error
+
     @contextmanager
     def until_closed(self) -> Iterator[None]:
         """Interrupt the block with `ClientClosed` when the client is closed. Use it for waits that send no request."""
         if self._is_closed:
-            raise ClientClosed(definite=True)
+            raise self.build_closed_error(definite=True)
         with anyio.CancelScope() as scope:
             self._waits.append(scope)
             try:
@@ -72,7 +82,7 @@ class StateBroadcast:
             finally:
                 self._waits.remove(scope)
         if scope.cancelled_caught:
-            raise ClientClosed(definite=True)
+            raise self.build_closed_error(definite=True)
 
     async def wait_changed(self) -> None:
         """Wait for the next call to `set` or `close`."""

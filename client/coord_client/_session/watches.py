@@ -18,7 +18,7 @@ from functools import partial
 from typing import NamedTuple
 
 from coord_client._runtime.callbacks import call_application, call_listener
-from coord_client._runtime.event_loop import Event, new_event
+from coord_client._runtime.event_loop import Event, OwnLoop, new_event
 from coord_client._runtime.timeouts import RequireAnswer, wait_deadline
 from coord_client._session.chroot import Chroot
 from coord_protocol.errors import RequestTooLarge, WaitTimeout
@@ -81,11 +81,12 @@ class Watch:
     `Client.watch`.
     """
 
-    __slots__ = ("_callbacks", "_disarm", "_event", "_failure", "_fired", "_is_cancelled", "_require_answer")
+    __slots__ = ("_callbacks", "_disarm", "_event", "_failure", "_fired", "_is_cancelled", "_loop", "_require_answer")
 
-    def __init__(self, require_answer: RequireAnswer | None = None) -> None:
+    def __init__(self, require_answer: RequireAnswer | None = None, loop: OwnLoop | None = None) -> None:
+        """The client's own watches need no arguments: their waits have no timeout, and run in the client's loop."""
         self._require_answer = require_answer
-        """None for the client's own watches, whose waits have no timeout."""
+        self._loop = loop
         self._fired: Event | None = None
         """Event of the waiting task. Most watches of recipes have only callbacks."""
         self._event: WatchEvent | None = None
@@ -114,6 +115,8 @@ class Watch:
         - `SessionExpired`, `ClientClosed`: the watch has ended with its session or its client.
         - `RuntimeError`: `cancel` was called before the event.
         """
+        if self._loop is not None:
+            self._loop.require()
         is_over = self._event is not None or self._failure is not None or self._is_cancelled
         if self._fired is None:
             self._fired = new_event()

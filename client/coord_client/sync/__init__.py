@@ -20,7 +20,7 @@ interpreter's exit, so a program, a notebook or a Django application can keep on
 
     def get_client() -> Client:
         with clients_lock:
-            if os.getpid() not in clients:
+            if os.getpid() not in clients or clients[os.getpid()].is_closed:
                 clients[os.getpid()] = connect(settings.COORD_SERVERS)
             return clients[os.getpid()]
 

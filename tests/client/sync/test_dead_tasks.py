@@ -72,6 +72,19 @@ def test_present_and_later_calls_fail_if_the_loop_ends(portal: Portal) -> None:
 
 
 @pytest.mark.ci
+def test_client_is_closed_if_its_loop_has_ended() -> None:
+    program = (
+        "import asyncio, time; from coord_client.sync import connect\n"
+        "client = connect('127.0.0.1:1', wait=False)\n"
+        "client._portal.post(lambda: asyncio.get_running_loop().stop())\n"
+        "while not client.is_closed: time.sleep(0.01)\n"
+        "assert not connect('127.0.0.1:1', wait=False).is_closed"
+    )
+
+    subprocess.run([sys.executable, "-c", program], timeout=60, check=True)
+
+
+@pytest.mark.ci
 def test_connect_fails_if_a_library_has_broken_asyncio() -> None:
     """nest_asyncio has this effect on Python 3.14."""
     program = (

@@ -11,7 +11,6 @@ from coord_client._grants.grant import GrantKind
 from coord_client._grants.runner import Runner, keep_running
 from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.misuse import checked_scope
-from coord_protocol.errors import ClientClosed
 
 T = TypeVar("T")
 
@@ -24,7 +23,7 @@ async def running(client: BaseClient, work: Callable[[], Awaitable[None]]) -> As
     the body's exceptions in an exception group. Raises `ClientClosed`.
     """
     if client.session.is_closed:
-        raise ClientClosed(definite=True)
+        raise client.session.states.build_closed_error(definite=True)
     scope = anyio.CancelScope()
     ended = anyio.Event()
 
@@ -73,7 +72,7 @@ def in_background(
     @asynccontextmanager
     async def scope() -> AsyncIterator[None]:
         if client.session.is_closed:
-            raise ClientClosed(definite=True)
+            raise client.session.states.build_closed_error(definite=True)
         runner = Runner(path, client.session.grants, kind)
         client.session.start_soon(run, runner)
         try:

@@ -152,6 +152,22 @@ async def test_sdk_keeps_its_session_until_it_has_a_ticket_again(
         assert client.session.session_id == session
 
 
+async def test_lock_of_a_client_without_a_ticket_becomes_free(
+    server: Server, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    async with (
+        connect(server.address, auth=TICKET, session_timeout=2) as client,
+        connect(server.address, auth=TICKET) as other,
+    ):
+        held = await client.lock("/released").acquire()
+        monkeypatch.setenv("KRB5CCNAME", str(tmp_path / "none"))
+        await reconnect(client)
+        held.release()
+
+        async with other.lock("/released", timeout=15):
+            assert not client.is_closed
+
+
 @pytest.mark.parametrize(
     ("auth", "message", "logged"),
     [
