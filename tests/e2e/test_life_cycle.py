@@ -194,6 +194,7 @@ async def configuration(client: Client, path: str) -> AsyncIterator[Store]:
         await client.set(path, (await client.get(path)).data + bytes([digit]))
 
     async def read() -> list[int]:
+        await until(lambda: cache.is_live)
         return list(cache.value)
 
     async with client.config(path, default=b"") as cache:
@@ -206,7 +207,7 @@ async def replicated(client: Client, path: str) -> AsyncIterator[Store]:
         await places.update(lambda draft: draft.update({str(digit): len(draft)}))
 
     async def read() -> list[int]:
-        await places.sync()
+        await until(lambda: places.is_live)  # a `sync` would wake a stuck replica
         return [int(digit) for digit, _ in sorted(places.items(), key=lambda item: item[1])]
 
     async with client.replicated(path, int) as places:

@@ -72,7 +72,9 @@ async def test_replica_stays_consistent_across_a_gap_and_a_restart(tmp_path: Pat
 
             for member in cluster.members:
                 await cluster.kill(member)
+            await until(lambda: not reader.is_live and not writer.is_live)
             await cluster.start()
+            await until(lambda: reader.is_live and writer.is_live)
             await take_steps(reader, 10)
             await take_steps(writer, 10)
             await until(lambda: seen[-1] == state_after(100))

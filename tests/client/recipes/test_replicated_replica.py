@@ -138,7 +138,7 @@ def test_replica_keeps_its_moment_without_a_connection_and_then_catches_up(
             assert (accounts.is_live, balances(accounts)) == (False, {"ann": 0, "bob": 0, "eve": 0, "old": 0})
 
             server.is_reachable = True
-            await accounts.sync()
+            await anyio.sleep(5)
 
             assert (accounts.is_live, balances(accounts)) == (True, {"ann": -5, "bob": 5, "eve": 0})
             assert await changed.next() == {"ann", "bob", "old"}

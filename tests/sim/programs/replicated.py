@@ -117,6 +117,10 @@ class _User:
         self.copy: dict[str, str | None] = {}
         """The records, as `follow` knows them from the stream of changes."""
 
+    @property
+    def is_live(self) -> bool:
+        return self._replica.is_live
+
     def check_replica(self, earliest: int = 0, rule: str = FORWARD) -> State:
         """Check and return the state that the replica shows. `rule` demands the state of `earliest`, or a later one."""
         snapshot = self._replica.snapshot()
@@ -267,6 +271,8 @@ async def replicated(program: Program) -> None:
     world = program.world
 
     def difference(_: object) -> str:
+        if not user.is_live:
+            return "it is not live"
         known, actual = {key: stamp for key, stamp in user.copy.items() if stamp}, world.serial_order.present()
         return "" if known == actual else f"it has {known}, the tree has {actual}"
 
