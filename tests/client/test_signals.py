@@ -355,19 +355,53 @@ def test_stopping_client_leaves_a_period_to_other_workers(client: Client, coord_
 
 
 @pytest.mark.ci
-def test_forked_child_can_be_terminated(coord_address: str) -> None:
+def test_forked_child_reacts_to_sigterm_as_without_the_block(coord_address: str) -> None:
     run_program(
         """
         import os, signal, sys, time, warnings
+        from concurrent.futures import ThreadPoolExecutor
         from coord_client.sync import connect, stop_on_signals
 
-        warnings.simplefilter("ignore")  # about a fork with threads
-        with connect(sys.argv[1]) as client, stop_on_signals(client):
+        def terminate_child(delay, work):
             if (child := os.fork()) == 0:
-                os.kill(os.getpid(), signal.SIGTERM)
-                time.sleep(10)
-                os._exit(0)
-            assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == -signal.SIGTERM
+                signal.alarm(10)
+                work()
+            if delay:
+                time.sleep(delay)
+            os.kill(child, signal.SIGTERM)
+            return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+
+        def run_native_code():
+            sum(range(10**12))
+
+        warnings.simplefilter("ignore")  # about a fork with threads
+        with connect(sys.argv[1]) as client, stop_on_signals(client), ThreadPoolExecutor() as threads:
+            for delay in [0.2] + [0] * 20:
+                assert terminate_child(delay, run_native_code) == -signal.SIGTERM
+                assert threads.submit(terminate_child, delay, run_native_code).result() == -signal.SIGTERM
+            assert signal.SIGTERM not in signal.pthread_sigmask(signal.SIG_BLOCK, [])
+
+            ours = signal.signal(signal.SIGTERM, lambda *_: os._exit(7))
+            assert terminate_child(0.2, signal.pause) == 7
+            signal.signal(signal.SIGTERM, lambda *arguments: ours(*arguments))
+            assert terminate_child(0.2, signal.pause) == -signal.SIGTERM
+        """,
+        coord_address,
+    )
+
+
+@pytest.mark.ci
+def test_program_without_the_block_forks_with_its_own_signal_mask(coord_address: str) -> None:
+    run_program(
+        """
+        import os, signal
+        masks = []
+        os.register_at_fork(before=lambda: masks.append(signal.pthread_sigmask(signal.SIG_BLOCK, [])))
+        from coord_client.sync import stop_on_signals
+
+        if os.fork() == 0:
+            os._exit(0)
+        assert signal.SIGTERM not in masks[0]
         """,
         coord_address,
     )

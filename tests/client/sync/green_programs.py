@@ -1,10 +1,12 @@
 """Programs for `test_sync_patched`. Each runs in its own process, which gevent has patched, and gets `host:port`."""
 
+import sys
 import threading
 import time
 from contextlib import suppress
 
 from coord_client.sync import Item, connect
+from coord_client.sync._threads import MAIN_THREAD_WAKE_INTERVAL, ThreadLatch
 from tests.waiting import wait_until
 
 
@@ -91,3 +93,28 @@ def exits_during_a_job(server: str) -> None:
     jobs.put(b"")
     jobs.running(job).__enter__()
     begun.wait(10)
+
+
+def interrupts_waits() -> None:
+    """Raise `SystemExit`, as a signal handler can, at each function that a wait calls. No timer may raise later."""
+    import gevent
+
+    main = gevent.getcurrent()
+
+    def interrupt(frame: object, event: str, argument: object) -> None:
+        nonlocal calls_left
+        if event == "call" and gevent.getcurrent() is main:
+            calls_left -= 1
+            if calls_left == 0:
+                raise SystemExit
+
+    for position in range(1, 30):
+        calls_left = position
+        latch = ThreadLatch()
+        gevent.spawn_later(0.001, latch.release)
+        with suppress(SystemExit):
+            sys.setprofile(interrupt)
+            latch.acquire()
+            sys.setprofile(None)
+    assert calls_left > 0, "the wait has further calls"
+    time.sleep(2 * MAIN_THREAD_WAKE_INTERVAL)

@@ -37,6 +37,12 @@ def test_exit_under_gevent_finishes_the_job_and_closes_the_session(coord_server:
         assert len(client.leases.list()) == 1
 
 
+def test_interrupted_wait_under_gevent_leaves_no_timeout_behind(coord_server: EmbeddedServer) -> None:
+    ended = run(f"{PATCH}; {IMPORT}; programs.interrupts_waits()", coord_server)
+
+    assert (ended.returncode, ended.stderr) == (0, "")
+
+
 def test_connect_refuses_the_threads_of_eventlet(coord_server: EmbeddedServer) -> None:
     ended = run(f"import eventlet; eventlet.monkey_patch(); {IMPORT}; programs.connect(sys.argv[1])", coord_server)
 
