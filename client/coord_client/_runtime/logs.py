@@ -2,7 +2,7 @@
 
 INFO     a connection is established or lost; the client is closed
 WARNING  a server is unreachable at the start, or in an outage; a session expires; a recipe ignores invalid data;
-         a function delays a graceful shutdown
+         a function delays a graceful shutdown; a heartbeat is late
 ERROR    a function of the application has failed; the block of a lost lock has not ended in time
 
 The logger has no handler, so unless the application configures `logging`, Python prints the warnings and errors to
