@@ -132,6 +132,17 @@ def read_selected(view: ClusterView, state: UiState) -> str:
 
 
 @pytest.mark.parametrize("scene", SCENES)
+def test_no_text_has_a_colour_that_is_illegible_on_white_or_black(scene: str) -> None:
+    make_view, _ = SCENES[scene]
+
+    segments = [segment for line in render_segments(make_view(), UiState(), USUAL) for segment in line]
+
+    styles = [segment.style for segment in segments if re.search(r"\w", segment.text)]
+    colours = {style.color.name for style in styles if style and style.color}
+    assert not colours & {"yellow", "cyan", "green", "white", "blue", "black"}
+
+
+@pytest.mark.parametrize("scene", SCENES)
 def test_leader_and_worst_problem_are_visible(scene: str) -> None:
     make_view, worst = SCENES[scene]
     view = make_view()
@@ -144,7 +155,7 @@ def test_leader_and_worst_problem_are_visible(scene: str) -> None:
         assert "problem" not in screen
         assert "!" not in screen
         styles = [segment.style for line in render_segments(view, UiState(), USUAL) for segment in line]
-        assert not {style.color.name for style in styles if style and style.color} & {"red", "yellow"}
+        assert not {style.color.name for style in styles if style and style.color} & {"red", "bright_red"}
     else:
         assert worst in " ".join(screen.splitlines()[3].split())
 

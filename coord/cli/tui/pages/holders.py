@@ -97,7 +97,7 @@ def _render_problems(
         columns,
         visible,
         selected,
-        row_style=lambda problem: URGENT if problem.is_urgent else "",  # yellow text is hard to read on white
+        row_style=lambda problem: URGENT if problem.is_urgent else "",
         row_mark=lambda _: TROUBLE_MARK,
         has_headings=False,
     )

@@ -16,7 +16,7 @@ from coord.cli.tui.widgets.times import format_clock
 PREVIEW_VALUE_LINES: Final = 4
 INDENT: Final = 3
 
-DIFF_STYLES: Final = {"+": "cyan", "-": "magenta"}
+DIFF_STYLES: Final = {"+": "bright_blue", "-": "magenta"}
 
 
 def render_value(view: ClusterView, state: UiState) -> RenderableType:

@@ -1,6 +1,7 @@
 """The colours and marks of the screen. Only trouble has a loud colour, and a word or a mark always accompanies it.
 
-The colours are the terminal's own, so they suit dark and light themes.
+The colours are the terminal's own. Text must be legible on dark and on light backgrounds: yellow, cyan and green are
+too pale on white, and plain blue and red are too dark on black.
 """
 
 from typing import Final
@@ -9,10 +10,10 @@ TITLE: Final = "bold"
 LABEL: Final = "dim"
 HEADING: Final = "dim underline"
 SELECTED: Final = "reverse"
-LEADER: Final = "cyan"
+LEADER: Final = "bright_blue"
 LEASE: Final = "magenta"
-LOCK: Final = "green"
-TROUBLE: Final = "yellow"
+LOCK: Final = "green"  # only for bars
+TROUBLE: Final = "bright_red"
 URGENT: Final = "bold red"
 
 SELECTED_MARK: Final = "▶"
