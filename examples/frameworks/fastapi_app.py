@@ -50,6 +50,7 @@ async def order_lock(request: Request, number: int) -> AsyncIterator[Held]:
 # With scope="function", the lock is released before the response is sent, so the response can report a lost lock.
 @app.post("/orders/{number}")
 async def ship(held: Annotated[Held, Depends(order_lock, scope="function")], seconds: float = 0) -> dict[str, int]:
+    # Blocking work would stop the heartbeats here, and lose the lock. It belongs in an endpoint like `bill`.
     await asyncio.sleep(seconds)  # cancelled if the lock is lost
     return {"token": held.token}
 

@@ -7,6 +7,7 @@ On SIGTERM, a worker hands over its leadership and finishes its current job.
 
 import asyncio
 import os
+import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
@@ -18,14 +19,20 @@ from coord_client import Item, Leadership, connect
 async def send_reminders(leadership: Leadership) -> None:
     """Runs in one process at a time. It ends before another process starts it."""
     while not leadership.should_stop():
+        # Pass blocking work to `asyncio.to_thread`, as `send_mail` does.
         print(f"process {os.getpid()} sends reminders, with token {leadership.token}", flush=True)
         await leadership.sleep(60)  # returns early when the function should stop
+
+
+def deliver(mail: bytes) -> None:
+    """Runs in a thread, because a blocked event loop sends no heartbeats. It continues even if its job is lost."""
+    time.sleep(float(mail))  # stands for the work
 
 
 async def send_mail(item: Item[bytes]) -> None:
     """Runs in each process. A graceful shutdown gives it 20 s to finish."""
     print(f"process {os.getpid()} begins {item.name}", flush=True)
-    await asyncio.sleep(float(item.value))  # stands for the work
+    await asyncio.to_thread(deliver, item.value)
 
 
 @asynccontextmanager

@@ -22,6 +22,7 @@ async def clean_up_periodically(client: Client) -> None:
     while True:
         try:
             async with client.once_per("/jobs/cleanup", INTERVAL, wait=True):
+                # Pass blocking work to `asyncio.to_thread`, because a blocked event loop sends no heartbeats.
                 await client.create("/cleanups/cleanup-", sequence=True, make_parents=True)
         except Exception:
             logging.getLogger(__name__).exception("the cleanup failed")

@@ -290,7 +290,7 @@ def test_uwsgi_worker_inherits_nothing_from_its_master_and_closes_its_session(
         wait_until(lambda: client.exists("/worker") is None, timeout=5)  # less than the session timeout
 
 
-def test_jupyter_keeps_client_and_lock_between_cells(client: Client) -> None:
+def test_jupyter_keeps_client_and_lock_between_cells_and_during_a_long_cell(client: Client) -> None:
     from jupyter_client.manager import run_kernel
 
     cells = json.loads((EXAMPLES / "notebook.ipynb").read_text())["cells"]
@@ -298,7 +298,10 @@ def test_jupyter_keeps_client_and_lock_between_cells(client: Client) -> None:
     with run_kernel() as kernel:
         for cell in cells:
             if cell["cell_type"] == "code":
-                reply = kernel.execute_interactive("".join(cell["source"]), timeout=TEST_TIMEOUT)
+                source = "".join(cell["source"]).replace("connect(", "connect(session_timeout=2, ")
+                if ".acquire(" in source:
+                    source += "\nimport time; time.sleep(3)"
+                reply = kernel.execute_interactive(source, timeout=TEST_TIMEOUT)
                 assert reply["content"]["status"] == "ok", reply["content"]
 
         assert client.get("/results").data == b"42"

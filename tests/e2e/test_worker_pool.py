@@ -1,5 +1,6 @@
 """examples/worker_pool.py with workers that are stopped, killed and suspended: each job is done exactly once."""
 
+import re
 import signal
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -10,12 +11,14 @@ import trio
 
 from coord.admin import Admin
 from coord.cli.demo.worker_pool import (
+    JOBS,
     LEADER,
     RESULTS,
     SESSION_TIMEOUT,
     WorkerPool,
     add_jobs,
     find_faulty_jobs,
+    find_worker_program,
     is_late_write_refused,
     open_pool,
 )
@@ -148,3 +151,42 @@ async def test_suspended_leader_is_refused_by_fencing_token(tmp_path: Path) -> N
         assert await is_late_write_refused(scene.client, old)
         await scene.all_ready()
         await scene.all_done_once()
+
+
+@pytest.mark.slow
+async def test_jobs_that_compute_for_longer_than_a_session_get_one_result_each(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    computation = f"    end = time.monotonic() + {SESSION_TIMEOUT + 2}\n    while time.monotonic() < end: pass"
+    source, replacements = re.subn(".*your work goes here", computation, find_worker_program().read_text())
+    assert replacements == 1
+    program = tmp_path / "computing_pool.py"
+    program.write_text(source)
+    monkeypatch.setattr("coord.cli.demo.worker_pool.find_worker_program", lambda: program)
+
+    async def count_repeats(fault: signal.Signals) -> int:
+        """Signal one of three busy workers, check the results, and return the number of repeated jobs."""
+        await scene.all_ready()
+        jobs = [f"{fault.name}-{number}" for number in range(len(NAMES))]
+        await scene.client.queue(JOBS).put_all(map(str.encode, jobs))
+        await until(lambda: all(pool.begun[job] for job in jobs))
+
+        if fault is signal.SIGTERM:
+            pool.stop("w1")
+        else:
+            pool.processes["w1"].send_signal(fault)
+        if fault is signal.SIGSTOP:
+            await until(lambda: any(pool.begun[job] > 1 for job in jobs))
+            pool.processes["w1"].send_signal(signal.SIGCONT)
+        else:
+            await pool.processes["w1"].wait()
+            await pool.start("w1")
+
+        assert await find_faulty_jobs(scene.client, jobs) == []
+        return sum(pool.begun[job] - 1 for job in jobs)
+
+    async with pool_at_work(tmp_path) as scene:
+        pool = scene.pool
+        assert await count_repeats(signal.SIGTERM) == 0
+        assert await count_repeats(signal.SIGKILL) == 1
+        assert await count_repeats(signal.SIGSTOP) == 1
