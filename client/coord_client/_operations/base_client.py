@@ -111,7 +111,8 @@ class BaseClient:
 
         It stays False during an outage of the cluster, so it suits a liveness check.
         """
-        return self.session.is_closed
+        # After a failure, the session stays open until the running work has stopped.
+        return self.session.is_closed or self.session.states.failure is not None
 
     @property
     def session_id(self) -> int:

@@ -7,7 +7,8 @@ from typing import Final
 
 import anyio
 
-from coord_client._runtime.event_loop import Mailbox, new_event
+from coord_client._runtime.event_loop import Mailbox, new_event, without_cancellations
+from coord_client._runtime.logs import log
 from coord_protocol.errors import ClientClosed
 
 STATES_KEPT: Final = 64  # number of unread state changes that are kept for one reader
@@ -61,6 +62,13 @@ class StateBroadcast:
         for scope in self._waits:
             scope.cancel()
         self._wake_waiting()
+
+    def record_failure(self, error: BaseException) -> None:
+        """Keep and log the first error that closes the client. A cancellation is no error."""
+        failure = without_cancellations(error)
+        if failure is not None and self.failure is None:
+            self.failure = failure
+            log.error("the client is closed after an error: %r", failure, exc_info=failure)
 
     def build_closed_error(self, *, definite: bool) -> ClientClosed:
         """Return the error for a call to the closed client. After a failure, it has that failure as its cause."""

@@ -1,7 +1,7 @@
 """A cluster that has started again without data gives out the same session ids, zxids and paths again."""
 
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AbstractContextManager, asynccontextmanager
 
 import anyio
 import pytest
@@ -15,7 +15,7 @@ from tests.client.inline_server import InlineServer, Link
 
 
 class Cluster:
-    """A server that can lose its data. As a local cache, it does so between the next grant and that grant's block."""
+    """A server that can lose its data."""
 
     def __init__(self) -> None:
         self.server = InlineServer()
@@ -33,6 +33,10 @@ class Cluster:
         old.cut_all()
         await anyio.sleep(15)
         assert list(self.server.sessions) == list(old.sessions)[:1]
+
+    def losing_data_after_grant(self, client: Client) -> AbstractContextManager[None]:
+        """Lose the data between the next grant and its block, by posing as a `LocalCache` for which the block waits."""
+        return client.session.local_caches.register(self, "/cache")
 
     def is_behind(self, zxid: int) -> bool:
         return not self._has_lost_data
@@ -52,7 +56,7 @@ async def connected() -> AsyncIterator[tuple[Cluster, Client]]:
 
 async def test_lock_that_the_old_cluster_has_granted_is_requested_again(autojump_clock: MockClock) -> None:
     async with connected() as (cluster, client):
-        with client.session.local_caches.register(cluster, "/cache"):
+        with cluster.losing_data_after_grant(client):
             held = await client.lock("/lock").acquire()
 
         assert held.znode in cluster.server.znodes
@@ -63,7 +67,7 @@ async def test_lease_of_the_old_cluster_is_not_taken_over(autojump_clock: MockCl
         lease = client.lock("/lock").lease("owner")
         await lease.acquire(ttl=60)
 
-        with client.session.local_caches.register(cluster, "/cache"), pytest.raises(LockLost):
+        with cluster.losing_data_after_grant(client), pytest.raises(LockLost):
             await lease.take_over().__aenter__()
 
         assert cluster.server.count(OpCode.DELETE) == 0
@@ -74,7 +78,7 @@ async def test_item_of_the_old_cluster_is_neither_processed_nor_given_back(autoj
     async with connected() as (cluster, client):
         await client.queue("/jobs").put(b"")
 
-        with client.session.local_caches.register(cluster, "/cache"), pytest.raises(LockLost):
+        with cluster.losing_data_after_grant(client), pytest.raises(LockLost):
             await client.queue("/jobs").take().__aenter__()
 
         assert cluster.server.count(OpCode.MULTI) == 0
@@ -93,3 +97,5 @@ async def test_leader_watch_follows_a_leader_with_a_reused_token(autojump_clock:
             await leaders.next()
 
         assert cluster.server.count(OpCode.FIRST_CONTENDER) == 1
+        new.release()
+        assert await leaders.next(1) is None
