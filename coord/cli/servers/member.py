@@ -121,7 +121,7 @@ def _build_table(status: ServerStatus, leader: int | None) -> PlainTable:
     table.add_number_columns("lag")
     for number, info in status.members.items():
         if number == leader:
-            part = Text("leader", style="bold cyan")
+            part = Text("leader", style="bold bright_blue")
         else:
             part = Text(info.part)
         if info.match_index is None:

@@ -139,7 +139,7 @@ def test_no_text_has_a_colour_that_is_illegible_on_white_or_black(scene: str) ->
 
     styles = [segment.style for segment in segments if re.search(r"\w", segment.text)]
     colours = {style.color.name for style in styles if style and style.color}
-    assert not colours & {"yellow", "cyan", "green", "white", "blue", "black"}
+    assert not colours & {"yellow", "cyan", "green", "white", "blue", "red", "black"}
 
 
 @pytest.mark.parametrize("scene", SCENES)

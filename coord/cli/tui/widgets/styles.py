@@ -14,7 +14,7 @@ LEADER: Final = "bright_blue"
 LEASE: Final = "magenta"
 LOCK: Final = "green"  # only for bars
 TROUBLE: Final = "bright_red"
-URGENT: Final = "bold red"
+URGENT: Final = "bold bright_red"
 
 SELECTED_MARK: Final = "▶"
 TROUBLE_MARK: Final = "!"
