@@ -15,7 +15,7 @@ from typing import Annotated
 from fastapi import Depends, FastAPI, Request
 from fastapi.responses import JSONResponse
 
-from coord_client import Held, LockLost, WaitTimeout, connect, sync
+from coord_client import Held, LockLost, OperationTimeout, WaitTimeout, connect, sync
 from coord_client.sync import Held as SyncHeld
 
 
@@ -33,6 +33,11 @@ app = FastAPI(lifespan=lifespan)
 @app.exception_handler(WaitTimeout)
 async def conflict(request: Request, error: Exception) -> JSONResponse:
     return JSONResponse({"error": type(error).__name__}, status_code=409)
+
+
+@app.exception_handler(OperationTimeout)
+async def outage(request: Request, error: Exception) -> JSONResponse:
+    return JSONResponse({"error": type(error).__name__}, status_code=503)
 
 
 @app.get("/healthz")

@@ -90,6 +90,7 @@ def test_fastapi_is_alive_in_an_outage_but_not_after_a_fatal_error(
         server.kill()
         until(lambda: "no connection for" in Path("log").read_text())
         assert get_status(listener, "/healthz") == 200
+        assert "OperationTimeout" in post(listener, "/orders/7")
 
         users.write_text('{"ann": "new"}')
         with serving_coord(command, address, directory):
