@@ -107,19 +107,21 @@ async def call_from_other_loops(client: Client, around: Surroundings) -> None:
             await call()
 
     lock = client.lock("/used")
+    config_scope = client.config("/afterwards", default=b"")
     _, watch = await client.exists_and_watch("/afterwards")
     await client.queue("/jobs").put(b"")
     async with (
         lock as held,
         client.queue("/jobs").take() as item,
         client.watch("/afterwards") as changes,
-        client.config("/afterwards", default=b"") as config,
+        config_scope as config,
         config.changes() as versions,
     ):
         calls: list[Callable[[], Awaitable[object]]] = [
             client.lock("/free").acquire,
             lock.acquire,
             partial(lock.__aexit__, None, None, None),
+            partial(config_scope.__aexit__, None, None, None),
             lambda: client.election("/leader").running(lead).__aenter__(),
             held.wait_lost,
             item.consume,

@@ -5,10 +5,12 @@ from __future__ import annotations
 import functools
 import inspect
 import warnings
-from collections.abc import AsyncIterator, Callable, Coroutine
+from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from types import TracebackType
-from typing import Any, Generic, NoReturn, ParamSpec, TypeVar
+from typing import Generic, NoReturn, ParamSpec, TypeVar
+
+from coord_client._runtime.event_loop import OwnLoop
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -116,6 +118,7 @@ class _Scope(Generic[T]):
         self._name = name
         self._is_entered = False
         self._is_used = False
+        self._loop: OwnLoop | None = None
 
     # The facade for threads does not use `__enter__` and `__exit__`. It calls `__aenter__` and `__aexit__` in its loop.
 
@@ -125,17 +128,21 @@ class _Scope(Generic[T]):
     def __exit__(self, *error: object) -> None:
         """Do nothing. Python calls `__enter__` only if this method exists."""
 
-    def __aenter__(self) -> Coroutine[Any, Any, T]:
+    async def __aenter__(self) -> T:
         if self._is_entered:
             raise RuntimeError(f"the result of {self._name} can be entered only once; call the function again")
         self._is_entered = True
         self._is_used = True
-        return self._manager.__aenter__()
+        value = await self._manager.__aenter__()
+        self._loop = OwnLoop()
+        return value
 
-    def __aexit__(
+    async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> Coroutine[Any, Any, bool | None]:
-        return self._manager.__aexit__(kind, error, trace)
+    ) -> bool | None:
+        if self._loop is not None:
+            self._loop.require()
+        return await self._manager.__aexit__(kind, error, trace)
 
     def __getattr__(self, name: str) -> NoReturn:
         raise AttributeError(f"{name!r}: this is the scope of a `with` block; use the object that its `as` gives you")
