@@ -23,8 +23,12 @@ from typing import Any, Final
 
 import anyio
 
-from coord_client import Client, Partition, connect
+from coord_client import Client, Partition
+from coord_client._connecting import open_client
+from coord_client._session.dialing import ByteStream, Dial, dial_tcp
+from coord_protocol.address import Address
 from tests.bench.callers import SESSION_TIMEOUT, VALUE, Stopwatch, open_kazoo
+from tests.bench.places import PLACES
 from tests.waiting import wait_until
 
 SESSIONS: Final = 50  # the waiters and workers share them, because each session of kazoo needs three threads
@@ -45,10 +49,21 @@ PATH: Final = f"/bench-{uuid.uuid4().hex}"
 # coord's client.
 
 
+async def dial_across_regions(servers: str, address: Address) -> ByteStream:
+    """Connect to one of `servers`, of which only the first is near.
+
+    The relay to a far server delays bytes, but accepts at once. A client measures the connect, so this adds its delay.
+    """
+    near_server = servers.partition(",")[0]
+    if str(address) != near_server:
+        await anyio.sleep(PLACES["regions"].added.round_trip_ms / 1000)
+    return await dial_tcp(address)
+
+
 @asynccontextmanager
-async def clients_of(servers: str, count: int) -> AsyncIterator[list[Client]]:
+async def clients_of(servers: str, count: int, dial: Dial = dial_tcp) -> AsyncIterator[list[Client]]:
     async with AsyncExitStack() as stack:
-        opening = partial(connect, servers, session_timeout=SESSION_TIMEOUT)
+        opening = partial(open_client, servers, session_timeout=SESSION_TIMEOUT, dial=dial)
         yield [await stack.enter_async_context(opening()) for _ in range(count)]
 
 
@@ -128,7 +143,8 @@ async def write(servers: str, _seconds: float) -> float:
             seconds.append(time.perf_counter() - began)
         medians.append(statistics.median(seconds))
 
-    async with clients_of(servers, WRITERS) as clients, anyio.create_task_group() as tasks:
+    dial = partial(dial_across_regions, servers)
+    async with clients_of(servers, WRITERS, dial) as clients, anyio.create_task_group() as tasks:
         await clients[0].create(PATH)
         await anyio.sleep(SETTLING)
         for client in clients:

@@ -2,16 +2,18 @@
 
 import time
 from contextlib import ExitStack
+from functools import partial
 
 import pytest
 
 from coord.testing.local.ports import LOOPBACK
-from coord_client.sync import Client, connect
+from coord_client.sync import Client
 from tests.bench.ensembles import Ensemble
 from tests.bench.kinds import Coord
 from tests.bench.places import PLACES
-from tests.bench.pool_workers import PARTITIONS, WORKERS
+from tests.bench.pool_workers import PARTITIONS, WORKERS, dial_across_regions
 from tests.bench.pools import measure, ports_seen_from_a_follower
+from tests.client.opening import open_sync_client
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.e2e, pytest.mark.needs("gcc")]
@@ -31,7 +33,8 @@ def test_client_with_all_addresses_writes_in_one_round_trip_between_regions() ->
         ensemble.await_all()
         servers = ",".join(f"{LOOPBACK}:{port}" for port in stack.enter_context(ports_seen_from_a_follower(ensemble)))
 
-        for client in [stack.enter_context(connect(servers)) for _ in range(8)]:
+        dial = partial(dial_across_regions, servers)
+        for client in [stack.enter_context(open_sync_client(servers, dial=dial)) for _ in range(8)]:
             wait_until(lambda: milliseconds_of_write(client) < 1.5 * place.added.round_trip_ms)  # noqa: B023
 
 

@@ -11,9 +11,11 @@ import pytest
 from coord.testing.local.ports import LOOPBACK, free_ports
 from coord_client import CREATOR_ALL_ACL, connect
 from coord_client import sync as in_threads
+from coord_client._session.dialing import close_now, dial_tcp
+from coord_protocol.address import Address
 from coord_protocol.errors import NoAuth, OperationTimeout
-from tests.certificates import Authority
-from tests.servers import serving
+from tests.certificates import Authority, tls_options
+from tests.servers import coord_command, serving
 
 pytestmark = pytest.mark.e2e
 
@@ -94,3 +96,26 @@ async def test_missing_client_certificate_is_reported_with_the_reason(address: s
     with pytest.raises(OperationTimeout, match="certificate required"):
         async with connect(address, tls=authority.client_context(), connect_timeout=1.0):
             pass
+
+
+@pytest.mark.ci
+def test_measurement_of_the_distance_causes_no_warning_at_a_secure_server(
+    authority: Authority, context: ssl.SSLContext, tmp_path: Path
+) -> None:
+    address = Address(LOOPBACK, free_ports(1)[0])
+    options = (*tls_options(authority, authority.issue(LOOPBACK)), "--tls-required")
+    log = tmp_path / "log"
+
+    async def connect_without_data() -> None:
+        await close_now(await dial_tcp(address))
+
+    with (
+        serving(coord_command(str(address), tmp_path, *options), str(address), tmp_path),
+        in_threads.connect(str(address), tls=context) as client,
+    ):
+        earlier_lines = log.read_text()
+        for backend in "trio", "asyncio":
+            anyio.run(connect_without_data, backend=backend)
+        client.create("/after")
+
+    assert "WARNING" not in log.read_text().removeprefix(earlier_lines)
