@@ -10,12 +10,13 @@ from tests.bench.recorded.report import read
 
 
 @pytest.mark.slow
-def test_small_fleet_reconnects_and_keeps_its_locks(tmp_path: Path) -> None:
+@pytest.mark.parametrize("scenario", ["start", "isolation"])
+def test_small_fleet_connects_and_keeps_its_locks(tmp_path: Path, scenario: str) -> None:
     data = tmp_path / "fleet.json"
 
-    CliRunner().invoke(main, ["--clients=60", f"--data={data}", "kill"], catch_exceptions=False)
+    CliRunner().invoke(main, ["--clients=60", f"--data={data}", scenario], catch_exceptions=False)
 
-    lost, seconds, handshakes, _ = (row.medians["kill"] for row in read(data).rows)
+    lost, seconds, handshakes, _ = (row.medians[scenario] for row in read(data).rows)
     assert lost == 0
     assert 0 < seconds < 10
     assert handshakes > 0

@@ -11,12 +11,14 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any, Final, NamedTuple
 
 import click
 
 from coord.cli.bench.load import LoadError
-from tests.bench.callers import Stopwatch, open_kazoo, open_ours
+from coord_client.sync import Client, connect
+from tests.bench.callers import SESSION_TIMEOUT, Stopwatch, open_kazoo, open_ours
 from tests.bench.compare import JVM_WARMUPS, Results, machine, publish, tell
 from tests.bench.ensembles import Ensemble
 from tests.bench.kinds import Coord, ZooKeeper
@@ -24,6 +26,7 @@ from tests.bench.machine import require_module
 from tests.bench.measures import warm_up
 from tests.bench.places import PLACES
 from tests.bench.recorded.report import Figure, Report
+from tests.bench.secure import SecureCoord
 
 PLACE: Final = PLACES["zones"]
 THREADS: Final = 32
@@ -35,6 +38,7 @@ FIGURES: Final = {
     "alone": Figure("p50 of an uncontended lock, 1 thread", "ms"),
     "rate": Figure(f"uncontended locks/s, {THREADS} threads with one client"),
     "cpu": Figure(f"CPU of the client for a lock, {THREADS} threads", "µs"),
+    "secure": Figure(f"uncontended locks/s, {THREADS} threads, with `coord init` and `coord app`"),
 }
 
 
@@ -75,11 +79,15 @@ def main(*, rounds: int, duration: float, data: Path | None) -> None:
     """
     try:
         require_module("kazoo", "kazoo")
-        with Ensemble(Coord(), place=PLACE) as ours, Ensemble(ZooKeeper(), place=PLACE) as theirs:
+        with (
+            Ensemble(Coord(), place=PLACE) as ours,
+            Ensemble(ZooKeeper(), place=PLACE) as theirs,
+            open_application() as application,
+        ):
             ours.start()
             theirs.start()
             warm_up(theirs, JVM_WARMUPS[PLACE.name])
-            results = compare({COORD: ours, FLOOR: ours, KAZOO: theirs}, rounds, duration)
+            results = compare({COORD: ours, FLOOR: ours, KAZOO: theirs}, application, rounds, duration)
     except LoadError as error:
         raise click.ClickException(str(error)) from None
     names = list(CANDIDATES)
@@ -88,8 +96,22 @@ def main(*, rounds: int, duration: float, data: Path | None) -> None:
     publish(Report(command, conditions, names, results.rows(FIGURES, names)), data)
 
 
-def compare(ensembles: Mapping[str, Ensemble], rounds: int, duration: float) -> Results:
-    """Measure candidates on their ensembles, which are given by the candidates' names."""
+@contextmanager
+def open_application() -> Iterator[Client]:
+    """Start a secure cluster, and yield an application's client of a follower."""
+    with TemporaryDirectory() as directory:
+        kind = SecureCoord(Path(directory, "cluster"))
+        with Ensemble(kind, place=PLACE) as ensemble:
+            ensemble.start()
+            follower = ensemble.addresses[ensemble.leader() - 1]
+            profile = kind.add_application(follower, "shop")
+            with connect(f"{follower}/shop", profile=profile, session_timeout=SESSION_TIMEOUT) as client:
+                client.ensure_path(ROOT)
+                yield client
+
+
+def compare(ensembles: Mapping[str, Ensemble], application: Client, rounds: int, duration: float) -> Results:
+    """Measure candidates on their ensembles, which are given by the candidates' names, and with `application`."""
     results = Results()
     for _ in range(rounds):
         for name, ensemble in ensembles.items():
@@ -101,6 +123,9 @@ def compare(ensembles: Mapping[str, Ensemble], rounds: int, duration: float) -> 
             results.add("alone", name, alone.p50_ms)
             results.add("rate", name, together.per_second)
             results.add("cpu", name, together.cpu_us)
+        for name in COORD, FLOOR:
+            secure = _measure(partial(CANDIDATES[name].lock, application), THREADS, duration).work()
+            results.add("secure", name, secure.per_second)
     return results
 
 

@@ -20,20 +20,23 @@ from tests.bench.compare import machine, publish, tell
 from tests.bench.ensembles import SIZE, Ensemble
 from tests.bench.fleet import handshakes
 from tests.bench.fleet.holders import Observations, run_holders
+from tests.bench.fleet.partitions import PartitionableEnsemble
 from tests.bench.production import WithOptions
 from tests.bench.recorded.report import Figure, Report, Row
 from tests.certificates import Authority, tls_options
 from tests.waiting import wait_until
 
 PROCESSES: Final = 2
+START_PAUSE: Final = 0.015  # seconds between the starts of two clients, so that the start overloads no server
 SETTLE_TIME: Final = 3.0  # seconds for the first probes of the new clients
 RESTART_PAUSE: Final = 5.0  # seconds from a server's first write to the stop of the next server
 OUTAGE: Final = 4.0  # seconds
+CUT: Final = 3.2  # seconds; longer than the 2 s after which the servers report an outage
 MIN_OBSERVED_TIME: Final = 18.0  # seconds after an event, in which each displaced client looks for a nearer server
 
 FIGURES: Final = (
-    Figure("locks lost"),
-    Figure("time until 99 % of the clients are first back", "s"),
+    Figure("clients without their lock"),
+    Figure("time until 99 % of the clients are connected", "s"),
     Figure("handshakes"),
     Figure("longest lag of the clients' event loops", "ms"),
 )
@@ -63,10 +66,23 @@ def lose_quorum(ensemble: Ensemble) -> None:
         ensemble.signal(number, signal.SIGCONT)
 
 
-# The value is the event, and the session timeout in seconds.
-SCENARIOS: Final = {
+def cut_all_links(ensemble: PartitionableEnsemble) -> None:
+    ensemble.isolate(*range(SIZE))
+    time.sleep(CUT)
+    ensemble.heal()
+
+
+def isolate_leader(ensemble: PartitionableEnsemble) -> None:
+    ensemble.isolate(ensemble.leader())
+
+
+# The value is the event, and the session timeout in seconds. Without an event, the fleet's start is measured.
+SCENARIOS: Final[dict[str, tuple[Callable[[PartitionableEnsemble], None] | None, float]]] = {
+    "start": (None, 10),
     "kill": (kill_leader, 10),
     "rolling restart": (restart_in_turn, 10),
+    "isolation": (isolate_leader, 10),
+    "cut": (cut_all_links, 10),
     "outage": (lose_quorum, 10),
     "outage, 30 s sessions": (lose_quorum, 30),
 }
@@ -79,7 +95,7 @@ SCENARIOS: Final = {
 @click.option("--data", type=click.Path(dir_okay=False, path_type=Path), help="Also write the results to this file.")
 @click.argument("scenarios", nargs=-1, type=click.Choice(list(SCENARIOS)))
 def main(*, clients: int, handshake_ms: float, rounds: int, data: Path | None, scenarios: tuple[str, ...]) -> None:
-    """Run the given scenarios, or all of them, each with a new cluster and a new fleet. A round takes 3 minutes."""
+    """Run the given scenarios, or all of them, each with a new cluster and a new fleet. A round takes 5 minutes."""
     rows = [Row(figure, {}, None) for figure in FIGURES]
     names = list(scenarios or SCENARIOS)
     with TemporaryDirectory() as directory:
@@ -92,7 +108,7 @@ def main(*, clients: int, handshake_ms: float, rounds: int, data: Path | None, s
         kind = WithOptions(*tls_options(authority, papers))
         kind.program = (sys.executable, "-m", handshakes.__name__, str(handshake_ms / 1000), str(tally), "serve")
         for name in names * rounds:
-            with Ensemble(kind) as ensemble:
+            with PartitionableEnsemble(kind) as ensemble:
                 values = measure(ensemble, name, clients, tally)
             tell(f"{name}: {values}")
             for row, value in zip(rows, values, strict=True):
@@ -107,20 +123,25 @@ def main(*, clients: int, handshake_ms: float, rounds: int, data: Path | None, s
     publish(Report(command, conditions, names, rows, is_comparison=False), data)
 
 
-def measure(ensemble: Ensemble, scenario: str, clients: int, tally: Path) -> list[float]:
+def measure(ensemble: PartitionableEnsemble, scenario: str, clients: int, tally: Path) -> list[float]:
     """Return the `FIGURES`. A client that does not come back counts with the whole time of the observation."""
     event, session_timeout = SCENARIOS[scenario]
     tally.unlink(missing_ok=True)
     ensemble.start()
     ensemble.await_all()
-    with running_fleet(ensemble, clients, session_timeout) as take_observations:
-        wait_until(lambda: sum(seen.held_locks for seen in take_observations()) == clients)
-        time.sleep(SETTLE_TIME)
-        take_observations()
+    start_pause = 0.0 if event is None else START_PAUSE
+    if event is None:
         tally.touch()
-
+    with running_fleet(ensemble, clients, session_timeout, start_pause) as take_observations:
         began = time.monotonic()
-        event(ensemble)
+        if event is not None:
+            wait_until(lambda: sum(seen.held_locks for seen in take_observations()) == clients)
+            time.sleep(SETTLE_TIME)
+            take_observations()
+            tally.touch()
+            began = time.monotonic()
+            event(ensemble)
+
         time.sleep(max(MIN_OBSERVED_TIME, session_timeout))
         observations = take_observations()
         ended = time.monotonic()
@@ -138,7 +159,7 @@ def measure(ensemble: Ensemble, scenario: str, clients: int, tally: Path) -> lis
 
 @contextmanager
 def running_fleet(
-    ensemble: Ensemble, clients: int, session_timeout: float
+    ensemble: Ensemble, clients: int, session_timeout: float, start_pause: float
 ) -> Iterator[Callable[[], list[Observations]]]:
     """Start the holders. Yield a function that takes the observations of each process."""
     servers = ",".join(map(str, ensemble.addresses))
@@ -148,7 +169,9 @@ def running_fleet(
         for first in range(PROCESSES):
             pipe, other_end = spawning.Pipe()
             numbers = range(first, clients, PROCESSES)
-            process = spawning.Process(target=run_holders, args=(servers, numbers, session_timeout, other_end))
+            process = spawning.Process(
+                target=run_holders, args=(servers, numbers, session_timeout, start_pause, other_end)
+            )
             process.start()
             other_end.close()
             pipes.append(cleanup.enter_context(pipe))
@@ -160,6 +183,7 @@ def running_fleet(
                 pipe.send(None)
             return [pipe.recv() for pipe in pipes]
 
+        take_observations()  # waits for the processes, and starts their clients
         yield take_observations
 
 
