@@ -406,13 +406,11 @@ class Leases:
         self._schedule_rebuild(clock_ms)
         return True
 
-    def rename(self, session: Session, name: str) -> bool:
-        """Rename a session. Return False if the memory limit is reached."""
-        if not self._reserve(session, _max_text_bytes(name) - _max_text_bytes(session.name)):
-            return False
-        session.name = name
-        session.identification = None
-        return True
+    def set_name(self, session: Session, name: str) -> None:
+        """Name a new session, unless the memory limit is reached."""
+        if self._reserve(session, _max_text_bytes(name) - _max_text_bytes(session.name)):
+            session.name = name
+            session.identification = None
 
     def identify(self, session: Session, identities: tuple[Identity, ...]) -> bool:
         """Set the identities of a session. Return False if there are too many, or if the memory limit is reached.
