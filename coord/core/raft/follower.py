@@ -41,7 +41,7 @@ from coord.core.raft.messages import (
 )
 from coord.core.raft.reads import ForwardedReads
 from coord.core.raft.ready import Truncated
-from coord.core.raft.types import BEFORE_FIRST, NO_ROUND, EntryBatch, Index, LogId, MemberId
+from coord.core.raft.types import BEFORE_FIRST, NO_ROUND, EntryBatch, Index, Integrity, LogId, MemberId
 
 if TYPE_CHECKING:
     from coord.core.raft.server import Raft
@@ -287,7 +287,7 @@ class Follower:
 
         match_index = min(self.match_index, raft.log.durable_index)
         on_both_disks = min(match_index, self.leader_durable_index)
-        is_intact = not raft.integrity  # INTACT is 0
+        is_intact = raft.integrity is Integrity.INTACT
         if is_intact and on_both_disks > raft.commit_index and raft.log.term_at(on_both_disks) == raft.term:
             raft.commit(on_both_disks)
 

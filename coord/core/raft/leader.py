@@ -33,7 +33,7 @@ from coord.core.raft.messages import (
     SetIntegrity,
     TimeoutNow,
 )
-from coord.core.raft.progress import Progress
+from coord.core.raft.progress import Progress, ProgressState
 from coord.core.raft.quorum import Value, agreed, agreed_if_intact, is_majority
 from coord.core.raft.reads import ReadRequest, ReadRounds
 from coord.core.raft.ready import (
@@ -301,13 +301,11 @@ class Leader:
             self._update_peers(raft, now)
 
         # Resume replication once the peer's log joins ours.
-        if peer.is_probing:
-            if peer.is_behind:
-                if peer.match_index >= raft.log.start.index:
-                    peer.catch_up()
-            elif message.round >= peer.probe_round:
-                # All Appends since `probe_round` were probes of the same index, and one of them was accepted.
-                peer.is_probing = False
+        if peer.state is ProgressState.BEHIND and peer.match_index >= raft.log.start.index:
+            peer.catch_up()
+        elif peer.state is ProgressState.PROBING and message.round >= peer.probe_round:
+            # All Appends since `probe_round` were probes of the same index, and one of them was accepted.
+            peer.state = ProgressState.REPLICATING
 
     def on_append_rejected(self, raft: "Raft", sender: MemberId, message: AppendRejected, now: float) -> None:
         """Handle a peer that lacks the entry before an Append: go back to the index where the peer's log may match the
@@ -386,7 +384,11 @@ class Leader:
 
     def on_compacted(self, raft: "Raft") -> None:
         """Mark the peers that need entries which were just removed from our log: they get a snapshot offer."""
-        lagging = [peer for peer in self._peers if peer.sent_index < raft.log.start.index and not peer.is_behind]
+        lagging = [
+            peer
+            for peer in self._peers
+            if peer.sent_index < raft.log.start.index and peer.state is not ProgressState.BEHIND
+        ]
         if lagging:
             self.round = Round(self.round + 1)
         for peer in lagging:
@@ -509,7 +511,7 @@ class Leader:
         config = raft.config
         append: Append | None = None  # the last Append that was sent, to any peer
         for peer in self._peers:
-            takes_entries = not peer.is_probing and peer.relayed_index != last_index
+            takes_entries = peer.state is ProgressState.REPLICATING and peer.relayed_index != last_index
             while takes_entries and peer.sent_index < last_index and peer.has_room(config):
                 batches = raft.log.following(peer.sent_index, config.max_append_bytes)
                 append = self._send_append(raft, peer, batches, append)
@@ -517,7 +519,7 @@ class Leader:
 
             # A peer may also need a message without entries, for a new round or to commit more.
             durable_index = self._durable_index_for(raft, peer, peer.sent_index)
-            if peer.is_behind and peer.sent_round < self.round:
+            if peer.state is ProgressState.BEHIND and peer.sent_round < self.round:
                 raft.send(peer.member, self._build_offer(raft))
                 peer.sent_round = self.round
             elif peer.sent_round < self.round or peer.needs_update(raft.commit_index, durable_index):

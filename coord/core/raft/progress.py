@@ -14,11 +14,20 @@ not remember which snapshot it offered, so it never waits for a particular snaps
 
 from collections import deque
 from dataclasses import dataclass, field
+from enum import Enum, auto
 from math import inf
 
 from coord.core.raft.config import Config
 from coord.core.raft.recovery import PeerRecovery
 from coord.core.raft.types import BEFORE_FIRST, NO_ROUND, Index, MemberId, Round
+
+
+class ProgressState(Enum):
+    """The states of a peer: see the module's docstring."""
+
+    PROBING = auto()
+    REPLICATING = auto()
+    BEHIND = auto()
 
 
 @dataclass(slots=True)
@@ -44,12 +53,7 @@ class Progress:
     forwarded_at: float = -inf
     """Latest time at which commands of the peer have arrived. Its answers may wait behind several such messages."""
 
-    is_probing: bool = False
-    """Whether only probes or snapshot offers may be sent."""
-
-    is_behind: bool = False
-    """Whether the peer needs entries that our log no longer contains. Then is_probing is True as well, and the probes
-    are snapshot offers."""
+    state: ProgressState = ProgressState.REPLICATING
 
     match_index: Index = BEFORE_FIRST
     """Highest entry that is known to be on the peer's disk; never decreases."""
@@ -131,8 +135,10 @@ class Progress:
 
         The peer commits by itself only as far as its own disk is, so a peer with a slow disk needs the commit index.
         """
+        if self.state is not ProgressState.REPLICATING:
+            return False
         committed = max(self.sent_commit, min(self.sent_durable, self.match_index))
-        return not self.is_probing and (commit_index > committed or durable_index > max(committed, self.sent_durable))
+        return commit_index > committed or durable_index > max(committed, self.sent_durable)
 
     def record_sent(self, last: Index, size: int) -> None:
         """Record an Append with `size` bytes of entries, up to index `last`."""
@@ -161,33 +167,36 @@ class Progress:
         if index > self.sent_index:
             # A late acknowledgement of an Append from before the last step back: the logs match up to there.
             self.sent_index = index
-            self.is_probing = self.is_behind
+            if self.state is ProgressState.PROBING:
+                self.state = ProgressState.REPLICATING
         return True
 
     def fall_back(self, index: Index, round_: Round) -> None:
         """Continue after `index`, where the peer's log may match ours, with Appends of this round or later."""
-        assert not self.is_behind, "a peer that is behind gets no Appends"
+        assert self.state is not ProgressState.BEHIND, "a peer that is behind gets no Appends"
         assert index >= self.match_index
         self.sent_index = index
         self.probe(round_)
         # Entries up to match_index are acknowledged: no probe is needed there.
-        self.is_probing = index != self.match_index
+        if index == self.match_index:
+            self.state = ProgressState.REPLICATING
 
     def fall_behind(self, index: Index, round_: Round) -> None:
         """Offer a snapshot from this round on: the peer needs entries after `index` that our log no longer contains."""
         assert index >= self.match_index
         self.sent_index = index
         self.probe(round_)
-        self.is_behind = True
+        self.state = ProgressState.BEHIND
 
     def catch_up(self) -> None:
         """Leave the state "behind": the peer's disk contains an index from which our log continues."""
         assert self.sent_index == self.match_index
-        self.is_behind = self.is_probing = False
+        self.state = ProgressState.REPLICATING
 
     def probe(self, round_: Round) -> None:
-        """Send a probe in this round, because the Appends in flight may be lost."""
+        """Send a probe in this round, because the Appends in flight may be lost. A peer that is behind stays so."""
         self.probe_round = round_
         self.inflight.clear()
         self.inflight_bytes = 0
-        self.is_probing = True
+        if self.state is ProgressState.REPLICATING:
+            self.state = ProgressState.PROBING

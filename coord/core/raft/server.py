@@ -650,7 +650,7 @@ class Raft:
     def send(self, to: MemberId, message: Message) -> None:
         """Send a message at the end of this turn. A member that is not intact wraps its replies in
         `RecoveringReply`."""
-        if self.integrity and isinstance(message, Reply):
+        if self.integrity is not Integrity.INTACT and isinstance(message, Reply):
             message = RecoveringReply(self.integrity, self.config.incarnation, message)
         self.outbox.append((to, message))
 

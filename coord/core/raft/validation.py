@@ -27,6 +27,7 @@ from coord.core.raft.messages import (
     TimeoutNow,
     VoteReply,
 )
+from coord.core.raft.progress import ProgressState
 from coord.core.raft.types import BEFORE_FIRST, EntryBatch, Index, LogId, MemberId
 
 if TYPE_CHECKING:
@@ -106,7 +107,7 @@ def _check_rejection(raft: "Raft", leader: Leader, sender: MemberId, message: Ap
     peer = leader.progress.get(sender)
     if peer is None or message.round < max(peer.since, peer.probe_round) or prev_index <= peer.match_index:
         return  # a late answer, which is ignored
-    if peer.is_behind:
+    if peer.state is ProgressState.BEHIND:
         raise MalformedMessage(f"it rejects index {prev_index}, and was offered a snapshot only")
     if log.find_conflict_by_term(message.hint_index, message.hint_term) == prev_index:
         raise MalformedMessage(f"it rejects index {prev_index} and claims to hold it")

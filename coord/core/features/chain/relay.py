@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from coord.core.raft import EntryBatch, Index, MalformedMessage, MemberId, Raft
 from coord.core.raft.leader import Leader
 from coord.core.raft.messages import Append
-from coord.core.raft.progress import Progress
+from coord.core.raft.progress import Progress, ProgressState
 from coord.core.raft.types import BEFORE_FIRST, MAX_BATCHES, NO_ROUND
 from coord.core.replica.messages import RelayedAppend
 from coord.core.replica.reporting.events import Event, PeerRefused
@@ -151,7 +151,7 @@ class Relay:
         """Return the holders after the head that were sent all entries up to `previous`. Raft serves all other
         members directly."""
         peers = [leader.progress.get(MemberId(holder)) for holder in self._machine.chain.leases]
-        replicating = [peer for peer in peers if peer is not None and not peer.is_probing]
+        replicating = [peer for peer in peers if peer is not None and peer.state is ProgressState.REPLICATING]
         return [peer for peer in replicating if previous in (peer.sent_index, peer.relayed_index)]
 
     def _can_relay(self, batches: tuple[EntryBatch, ...]) -> bool:

@@ -30,6 +30,7 @@ from coord.core.frontend.request import BODY, Caller, Request, RequestRefused, b
 from coord.core.frontend.sessions.deadlines import OUTAGE_ELECTION_TIMEOUTS
 from coord.core.frontend.subtrees.backend import Backend, ReadPlan, check_inherited_acl, check_permission
 from coord.core.frontend.subtrees.view import View
+from coord.core.raft.types import Integrity
 from coord.core.replica.context import ReplicaContext
 from coord.core.replica.integrity.disk_space import DiskSpace
 from coord.core.replica.subsystem import Subsystem
@@ -162,7 +163,8 @@ class CrdtBackend(Backend, Subsystem):
         if caller.has_session:
             return True
         announced = members.announced.get(member)
-        return not self._raft.integrity and announced is not None and announced.directory == self._config.directory_id
+        is_intact = self._raft.integrity is Integrity.INTACT
+        return is_intact and announced is not None and announced.directory == self._config.directory_id
 
     def serve(self, request: Request, reply: Reply) -> None:
         """Serve a write to a CRDT subtree, or the SDK's request for CRDT znodes."""

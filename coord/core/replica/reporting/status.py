@@ -12,6 +12,7 @@ from coord.core.raft import MemberId, Raft
 from coord.core.raft.candidate import Candidate
 from coord.core.raft.leader import Leader
 from coord.core.raft.membership import MemberInfo
+from coord.core.raft.types import Integrity
 from coord.core.replica.context import ReplicaContext
 from coord.core.replica.subsystem import Subsystems
 from coord.core.state.cluster.configuration import NOTHING_ANNOUNCED, without_wildcard
@@ -61,7 +62,7 @@ def determine_role(raft: Raft) -> Role:
         return Role.LEARNER
     if isinstance(raft.role, Candidate) or raft.leader is None:
         return Role.CANDIDATE
-    return Role.RECOVERING if raft.integrity else Role.FOLLOWER
+    return Role.FOLLOWER if raft.integrity is Integrity.INTACT else Role.RECOVERING
 
 
 class StatusCollector:
@@ -124,7 +125,7 @@ class StatusCollector:
             cluster_id=f"{cluster.id:016x}" if cluster is not None else None,
             members={member: self._describe_member(member) for member in raft.configuration.members},
             outgoing_voters=raft.configuration.outgoing,
-            has_lost_data=bool(raft.integrity),
+            has_lost_data=raft.integrity is not Integrity.INTACT,
             is_handing_over=raft.is_leader and not raft.can_propose,
             change=ChangeStatus(
                 doing=machine.members.describe_change(), failure=machine.members.failure, index=machine.members.version
