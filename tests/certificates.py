@@ -14,7 +14,7 @@ from tests.e2e.clusters import TEST_TIMEOUT
 
 
 @dataclass(frozen=True)
-class Papers:
+class CertFiles:
     """A certificate and its key."""
 
     cert: Path
@@ -32,7 +32,7 @@ class Authority:
         self.pem = directory / "ca.pem"
         self._ca.cert_pem.write_to_path(str(self.pem))
 
-    def issue(self, name: str, common_name: str | None = None, *, days: float = 365, starts_in: float = 0) -> Papers:
+    def issue(self, name: str, common_name: str | None = None, *, days: float = 365, starts_in: float = 0) -> CertFiles:
         """Issue a certificate. `name`: the host or person, and the name of the files. `days`: until it expires;
         negative if it has expired. `starts_in`: seconds until it is valid; 0 if it is valid already."""
         leaf = self._ca.issue_cert(
@@ -49,28 +49,28 @@ class Authority:
         # Java reads only PKCS #8.
         secret = load_pem_private_key(leaf.private_key_pem.bytes(), None)
         key = secret.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
-        papers = Papers(*(self._directory / f"{name}.{kind}" for kind in ("pem", "key", "both.pem")))
-        papers.cert.write_bytes(cert)
-        papers.key.write_bytes(key)
-        papers.both.write_bytes(key + cert)
-        return papers
+        cert_files = CertFiles(*(self._directory / f"{name}.{kind}" for kind in ("pem", "key", "both.pem")))
+        cert_files.cert.write_bytes(cert)
+        cert_files.key.write_bytes(key)
+        cert_files.both.write_bytes(key + cert)
+        return cert_files
 
-    def client_context(self, papers: Papers | None = None) -> ssl.SSLContext:
-        """TLS context of a client that trusts this CA, and presents `papers`."""
+    def client_context(self, cert_files: CertFiles | None = None) -> ssl.SSLContext:
+        """TLS context of a client that trusts this CA, and presents `cert_files`."""
         context = ssl.create_default_context(cafile=self.pem)
-        if papers is not None:
-            context.load_cert_chain(papers.cert, papers.key)
+        if cert_files is not None:
+            context.load_cert_chain(cert_files.cert, cert_files.key)
         return context
 
 
-def tls_options(authority: Authority, server: Papers) -> tuple[str, ...]:
+def tls_options(authority: Authority, server: CertFiles) -> tuple[str, ...]:
     return ("--tls-cert", str(server.cert), "--tls-key", str(server.key), "--tls-ca", str(authority.pem))
 
 
 def peer_tls_variables(authority: Authority) -> dict[str, str]:
     """Return the environment variables of a member with a new certificate of `authority`."""
-    papers = authority.issue("member.example")
-    files = {"CA": authority.pem, "CERT": papers.cert, "KEY": papers.key}
+    cert_files = authority.issue("member.example")
+    files = {"CA": authority.pem, "CERT": cert_files.cert, "KEY": cert_files.key}
     return {f"COORD_PEER_TLS_{name}": str(path) for name, path in files.items()}
 
 

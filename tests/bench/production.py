@@ -40,8 +40,8 @@ def main(rounds: int, duration: float, data: Path | None) -> None:
     """Print the rate of writes with each feature, relative to a cluster without it. Takes about a minute."""
     with TemporaryDirectory() as directory:
         authority = Authority(Path(directory))
-        papers = authority.issue("member")
-        tls = f"--peer-tls-ca={authority.pem}", f"--peer-tls-cert={papers.cert}", f"--peer-tls-key={papers.key}"
+        cert_files = authority.issue("member")
+        tls = f"--peer-tls-ca={authority.pem}", f"--peer-tls-cert={cert_files.cert}", f"--peer-tls-key={cert_files.key}"
         kinds = {"plain": Coord(), "TLS": WithOptions(*tls), "audit": WithOptions("--audit-log={own}/audit.log")}
         rates = [write_rates(kinds, duration, is_reversed=number % 2 == 1) for number in range(rounds)]
     rows = []

@@ -99,9 +99,9 @@ async def test_doctor_recognizes_other_services(greeting: bytes, words: str, nur
 @pytest.mark.slow
 async def test_status_without_a_quorum_needs_tls_and_the_required_login(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
-    papers = authority.issue("127.0.0.1")
+    cert_files = authority.issue("127.0.0.1")
     (users := tmp_path / "users").write_text(json.dumps({"ann": "secret"}))
-    options = [f"--tls-cert={papers.cert}", f"--tls-key={papers.key}", "--tls-required"]
+    options = [f"--tls-cert={cert_files.cert}", f"--tls-key={cert_files.key}", "--tls-required"]
     async with cluster_of_three(tmp_path, *options, f"--sasl-users={users}", "--required-auth=sasl") as cluster:
         await cluster.start_soon(1)
         address, tls = cluster.address(1), {"COORD_TLS_CA": str(authority.pem)}

@@ -17,7 +17,7 @@ from coord.server.security.validity import DAY
 from coord.testing.local.embedded import Embedding
 from coord.testing.local.ports import free_ports
 from coord_protocol.address import Address
-from tests.certificates import Authority, Papers
+from tests.certificates import Authority, CertFiles
 from tests.cli.commands import TEST_TIMEOUT, Shell, all_commands
 
 pytestmark = [pytest.mark.ci, pytest.mark.e2e]
@@ -73,11 +73,15 @@ class Secured:
 
     shell: Shell
     authority: Authority
-    papers: Papers
+    cert_files: CertFiles
 
     @property
     def options(self) -> list[str]:
-        return [f"--tls-ca={self.authority.pem}", f"--tls-cert={self.papers.cert}", f"--tls-key={self.papers.key}"]
+        return [
+            f"--tls-ca={self.authority.pem}",
+            f"--tls-cert={self.cert_files.cert}",
+            f"--tls-key={self.cert_files.key}",
+        ]
 
 
 @contextmanager
@@ -103,7 +107,7 @@ def test_every_command_connects_with_tls(
     monkeypatch.chdir(tmp_path)
     Path("subtree.json").write_text('{"path": "/a", "znodes": {"/": {"data": ""}}}')
     with serving(tmp_path) as secured:
-        servers, tls = secured.shell.servers, secured.authority.client_context(secured.papers)
+        servers, tls = secured.shell.servers, secured.authority.client_context(secured.cert_files)
         for name, command in all_commands():
             if name in WITHOUT_CLUSTER:
                 continue
@@ -121,7 +125,7 @@ def test_every_command_connects_with_tls(
 
 def test_completion_uses_tls_variables(secured: Secured, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(znode_paths, "COMPLETION_TIMEOUT", TEST_TIMEOUT)
-    ca, both = str(secured.authority.pem), str(secured.papers.both)
+    ca, both = str(secured.authority.pem), str(secured.cert_files.both)
 
     ended = secured.shell.ask("get", "/zoo", _COORD_COMPLETE="fish", COORD_TLS_CA=ca, COORD_TLS_CERT=both)
 
@@ -203,9 +207,9 @@ def test_doctor_names_wrong_option(secured: Secured, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(("days", "verdict"), [(3, "warn"), (30, "ok")])
 def test_doctor_warns_before_its_own_certificate_expires(secured: Secured, days: int, verdict: str) -> None:
-    papers = secured.authority.issue("carol", days=days)
+    cert_files = secured.authority.issue("carol", days=days)
 
-    ended = secured.shell.ask("doctor", "--json", secured.options[0], COORD_TLS_CERT=str(papers.both))
+    ended = secured.shell.ask("doctor", "--json", secured.options[0], COORD_TLS_CERT=str(cert_files.both))
 
     findings = {each["check"]: each for each in ended.document["findings"]}
     assert (findings["--tls-cert"]["verdict"], findings["--tls-ca"]["verdict"]) == (verdict, "ok")

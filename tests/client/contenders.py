@@ -10,7 +10,7 @@ from anyio.abc import Process
 from anyio.streams.text import TextReceiveStream
 
 from coord_client import Client
-from tests.client.ways import ClientWorld
+from tests.client.client_world import ClientWorld
 from tests.e2e.clusters import TEST_TIMEOUT
 
 PATH = "/lock"

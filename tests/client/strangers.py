@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 import anyio.to_thread
 from kazoo.client import KazooClient
 
-from tests.client.ways import ClientWorld
+from tests.client.client_world import ClientWorld
 
 T = TypeVar("T")
 

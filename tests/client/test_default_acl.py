@@ -21,10 +21,10 @@ from coord_client._connecting import open_client
 from coord_protocol.errors import ApiError, NoAuth
 from coord_protocol.paths import join, parent_of
 from tests.client.backends import on_both_backends
+from tests.client.client_world import ClientWorld, in_every_way
 from tests.client.every_recipe import RECIPE_METHODS, USES
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of
-from tests.client.ways import ClientWorld, in_every_way
 
 PATH: Final = "/parent/mine"
 IDENTITY: Final = [("digest", "owner:secret")]

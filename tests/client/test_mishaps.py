@@ -16,9 +16,9 @@ from coord.testing.local.ports import LOOPBACK, free_ports
 from coord_client import Client, Grant
 from coord_client.renewal import RENEWAL_TIMEOUT, Identities, Renewable, Tls, tls_files
 from tests.certificates import Authority, tls_options
+from tests.client.client_world import WAYS, ClientWorld
 from tests.client.in_threads import Threads
 from tests.client.relay import Relay, relaying
-from tests.client.ways import WAYS, ClientWorld
 from tests.servers import coord_command, serving
 from tests.waiting import WAIT_TIMEOUT, until
 

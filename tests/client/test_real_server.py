@@ -23,7 +23,7 @@ from coord_protocol.errors import (
     NotEmpty,
 )
 from coord_protocol.requests import CheckWatchesRequest, OpCode, WatcherType
-from tests.client.ways import ClientWorld, in_every_way
+from tests.client.client_world import ClientWorld, in_every_way
 
 
 @in_every_way

@@ -19,9 +19,9 @@ from coord_protocol.extensions import StatusResponse
 from coord_protocol.requests import OpCode
 from tests import statuses
 from tests.client.backends import on_both_backends
+from tests.client.client_world import ClientWorld, in_every_way
 from tests.client.inline_server import Action, InlineServer, Reply
 from tests.client.opening import client_of
-from tests.client.ways import ClientWorld, in_every_way
 
 
 @in_every_way(extensions=True)

@@ -5,7 +5,7 @@ import pytest
 
 from coord_client import Client
 from coord_protocol.errors import LockLost
-from tests.client.ways import ClientWorld, in_every_way
+from tests.client.client_world import ClientWorld, in_every_way
 
 
 @in_every_way(extensions=True)

@@ -19,13 +19,13 @@ pytestmark = [pytest.mark.e2e, pytest.mark.ci]
 def address(tmp_path: Path) -> Iterator[str]:
     """Address of the server. The files that the guide names are in `tmp_path`."""
     authority, address = Authority(tmp_path), f"{LOOPBACK}:{free_ports(1)[0]}"
-    papers = authority.issue(LOOPBACK)
+    cert_files = authority.issue(LOOPBACK)
     authority.issue("client", "ann")
     (tmp_path / "coord.toml").write_text(f'[production]\nservers = "{address}"\nauth = ["digest:bob:secret"]\n')
     (tmp_path / "coord.toml").chmod(0o600)
     command = [
         *(sys.executable, "-m", "coord", "serve", "--data", str(tmp_path / "data"), "--client", address),
-        *("--tls-cert", str(papers.cert), "--tls-key", str(papers.key), "--tls-ca", str(authority.pem)),
+        *("--tls-cert", str(cert_files.cert), "--tls-key", str(cert_files.key), "--tls-ca", str(authority.pem)),
     ]
     with serving(command, address, tmp_path):
         yield address

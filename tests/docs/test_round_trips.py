@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from coord_protocol.requests import GetDataRequest, OpCode, SetDataRequest
-from tests.core.slow_world import SlowWorld
+from tests.core.delayed_world import DelayedWorld
 
 PAGE = Path(__file__).resolve().parents[2] / "coord/docs/concepts/raft.md"
 ROUND_TRIP, SYNC = 0.06, 0.002
@@ -31,7 +31,7 @@ def documented(row: str, voters: int) -> float:
 @pytest.mark.parametrize("voters", [3, 5])
 @pytest.mark.parametrize("row", ROWS)
 def test_operation_takes_its_round_trips_and_one_sync(row: str, voters: int) -> None:
-    world = SlowWorld(0.0, 0.0, {}, voters)
+    world = DelayedWorld(0.0, 0.0, {}, voters)
     members = sorted(world.replicas, key=lambda member: member != world.leader.member)
     writes_at, watches_at = ROWS[row]
     writer = waiter = world.client(members[writes_at])
@@ -52,7 +52,7 @@ def test_operation_takes_its_round_trips_and_one_sync(row: str, voters: int) -> 
 
 @pytest.mark.parametrize("stalls_at_leader", [True, False])
 def test_write_at_a_follower_takes_two_round_trips_while_one_disk_stalls(stalls_at_leader: bool) -> None:
-    world = SlowWorld(0.0, 0.0, {})
+    world = DelayedWorld(0.0, 0.0, {})
     leader = world.leader.member
     writer = world.client(min(set(world.replicas) - {leader}))
     writer.connect()

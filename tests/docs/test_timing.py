@@ -16,7 +16,7 @@ from coord.testing.local.cluster import running
 from coord_protocol.address import Address
 from coord_protocol.frames import frame
 from coord_protocol.requests import ConnectRequest, ConnectResponse
-from tests.core.slow_world import SlowWorld
+from tests.core.delayed_world import DelayedWorld
 from tests.docs.reader import ROOT
 from tests.e2e.clusters import until_peers_are
 
@@ -32,7 +32,7 @@ def by_the_rule(round_trip: float, sync: float) -> dict[str, float]:
     return {name: int(factor or 1) * (round_trip + sync) for name, factor in rows}
 
 
-def wins_first_election(world: SlowWorld) -> bool:
+def wins_first_election(world: DelayedWorld) -> bool:
     """Return whether the term after a crash of the leader has a leader."""
     raft = world.leader.raft
     world.crash(raft.member)
@@ -40,7 +40,7 @@ def wins_first_election(world: SlowWorld) -> bool:
     return all(each.raft.leader is not None and each.raft.term == raft.term + 1 for each in world.replicas.values())
 
 
-def transfers_leadership(world: SlowWorld) -> bool:
+def transfers_leadership(world: DelayedWorld) -> bool:
     """Return whether a leader that has just begun a write transfers its leadership at the first attempt."""
     raft = world.leader.raft
     term = raft.term
@@ -52,7 +52,7 @@ def transfers_leadership(world: SlowWorld) -> bool:
     return not is_aborted and raft.leader not in (None, raft.member) and raft.term == term + 1
 
 
-def moves_shortest_session(world: SlowWorld) -> bool:
+def moves_shortest_session(world: DelayedWorld) -> bool:
     """Return whether a session with the shortest timeout moves to a follower within a third of that timeout."""
     leader = world.leader
     old, new = world.client(leader.member), world.client(leader.member % 3 + 1)
@@ -77,19 +77,19 @@ def test_settings_of_the_rule_are_plausible(round_trip: float, sync: float) -> N
 @pytest.mark.ci
 @pytest.mark.parametrize(("round_trip", "sync"), SLOW_PLACES)
 @pytest.mark.parametrize("works", STEPS)
-def test_settings_of_the_rule_work(round_trip: float, sync: float, works: Callable[[SlowWorld], bool]) -> None:
-    assert works(SlowWorld(round_trip, sync, by_the_rule(round_trip, sync)))
+def test_settings_of_the_rule_work(round_trip: float, sync: float, works: Callable[[DelayedWorld], bool]) -> None:
+    assert works(DelayedWorld(round_trip, sync, by_the_rule(round_trip, sync)))
 
 
 @pytest.mark.parametrize("works", STEPS)
-def test_default_settings_work_up_to_100_ms_and_fail_at_400_ms(works: Callable[[SlowWorld], bool]) -> None:
-    assert works(SlowWorld(0.098, 0.002, {}))
-    assert not works(SlowWorld(0.398, 0.002, {}))
+def test_default_settings_work_up_to_100_ms_and_fail_at_400_ms(works: Callable[[DelayedWorld], bool]) -> None:
+    assert works(DelayedWorld(0.098, 0.002, {}))
+    assert not works(DelayedWorld(0.398, 0.002, {}))
 
 
 @pytest.mark.parametrize(("flags", "verdict"), [({}, Verdict.WARN), (by_the_rule(0.3, 0.002), Verdict.OK)])
 def test_doctor_warns_of_distant_members_until_the_rule_is_followed(flags: dict[str, float], verdict: Verdict) -> None:
-    world = SlowWorld(0.3, 0.002, flags)
+    world = DelayedWorld(0.3, 0.002, flags)
     world.run(1.0)
 
     findings = check_servers(

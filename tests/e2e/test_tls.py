@@ -13,7 +13,7 @@ from kazoo.security import make_acl
 
 from coord.testing.local.cluster import running
 from coord.testing.local.ports import LOOPBACK, free_ports
-from tests.certificates import Authority, Papers, serial_of, tls_options
+from tests.certificates import Authority, CertFiles, serial_of, tls_options
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.requirements import ZOOKEEPER_JAR
 from tests.servers import serving, zookeeper_command
@@ -30,18 +30,20 @@ def authority(tmp_path: Path) -> Authority:
     return Authority(tmp_path)
 
 
-def java_options(authority: Authority, papers: Papers) -> tuple[str, ...]:
+def java_options(authority: Authority, cert_files: CertFiles) -> tuple[str, ...]:
     """TLS options for ZooKeeper's servers and clients."""
     return (
         *(f"-Dzookeeper.ssl.{store}.type=PEM" for store in ("keyStore", "trustStore")),
-        f"-Dzookeeper.ssl.keyStore.location={papers.both}",
+        f"-Dzookeeper.ssl.keyStore.location={cert_files.both}",
         f"-Dzookeeper.ssl.trustStore.location={authority.pem}",
     )
 
 
 @contextmanager
-def client(servers: str, authority: Authority, papers: Papers, timeout: float = TEST_TIMEOUT) -> Iterator[KazooClient]:
-    files = {"ca": str(authority.pem), "certfile": str(papers.cert), "keyfile": str(papers.key)}
+def client(
+    servers: str, authority: Authority, cert_files: CertFiles, timeout: float = TEST_TIMEOUT
+) -> Iterator[KazooClient]:
+    files = {"ca": str(authority.pem), "certfile": str(cert_files.cert), "keyfile": str(cert_files.key)}
     one = KazooClient(servers, use_ssl=True, **files)
     try:
         one.start(timeout=timeout)
@@ -51,7 +53,7 @@ def client(servers: str, authority: Authority, papers: Papers, timeout: float = 
         one.close()
 
 
-def as_alice(servers: str, authority: Authority, alice: Papers) -> object:
+def as_alice(servers: str, authority: Authority, alice: CertFiles) -> object:
     """The ACL entry of a znode that was created with the scheme `auth`."""
     with client(servers, authority, alice) as kazoo:
         kazoo.create("/hers", b"", acl=[make_acl("auth", "", all=True)])
@@ -124,8 +126,8 @@ async def test_session_with_certificate_moves_to_another_server(authority: Autho
         await trio.to_thread.run_sync(use, cluster.servers, authority, kill)
 
 
-def use_much(servers: str, authority: Authority, papers: Papers) -> None:
-    with client(servers, authority, papers) as kazoo:
+def use_much(servers: str, authority: Authority, cert_files: CertFiles) -> None:
+    with client(servers, authority, cert_files) as kazoo:
         value = bytes(range(256)) * 4000
         kazoo.create("/large", value)
         kazoo.create("/many")
@@ -139,8 +141,8 @@ def use_much(servers: str, authority: Authority, papers: Papers) -> None:
 @pytest.mark.ci
 async def test_tls_transfers_large_values_and_many_requests(authority: Authority, tmp_path: Path) -> None:
     async with running(tmp_path, 1, tls_options(authority, authority.issue(LOOPBACK))) as cluster:
-        papers = authority.issue("alice@example.org")
-        await trio.to_thread.run_sync(use_much, cluster.servers, authority, papers)
+        cert_files = authority.issue("alice@example.org")
+        await trio.to_thread.run_sync(use_much, cluster.servers, authority, cert_files)
 
 
 @pytest.mark.ci

@@ -103,8 +103,8 @@ class Stranger:
 @pytest.fixture(scope="module")
 def start_tls(tmp_path_factory: pytest.TempPathFactory) -> StartTls | None:
     authority = Authority(tmp_path_factory.mktemp("members"))
-    papers = authority.issue("member.example")
-    return load_peer_credentials(Settings(peer_tls=PeerTls(authority.pem, papers.cert, papers.key))).value
+    cert_files = authority.issue("member.example")
+    return load_peer_credentials(Settings(peer_tls=PeerTls(authority.pem, cert_files.cert, cert_files.key))).value
 
 
 @pytest.mark.ci

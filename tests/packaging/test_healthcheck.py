@@ -18,14 +18,14 @@ pytestmark = [pytest.mark.ci, pytest.mark.e2e]
 def test_probes_of_a_healthy_server_cause_no_warning(tmp_path: Path, tls: str, has_http: bool) -> None:
     client_port, http_port = free_ports(2)
     authority = Authority(tmp_path)
-    papers = authority.issue(LOOPBACK)
-    papers.key.chmod(0o600)
+    cert_files = authority.issue(LOOPBACK)
+    cert_files.key.chmod(0o600)
     settings = [f"client = '{LOOPBACK}:{client_port}'"]
     variables = {}
     if has_http:
         settings.append(f"http = '{LOOPBACK}:{http_port}'")
     if tls != "off":
-        settings += [f"tls.cert = '{papers.cert}'", f"tls.key = '{papers.key}'"]
+        settings += [f"tls.cert = '{cert_files.cert}'", f"tls.key = '{cert_files.key}'"]
     if tls == "required by a variable":
         variables["COORD_TLS_REQUIRED"] = "true"
     if tls == "mutual":

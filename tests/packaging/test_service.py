@@ -51,7 +51,7 @@ def test_unit_is_valid_and_hardened(tmp_path: Path) -> None:
 def test_server_notifies_systemd_and_reloads_on_sighup(tmp_path: Path) -> None:
     """The server has no quorum, like the first member of a new cluster."""
     host, authority = f"{new_network()}.1", Authority(tmp_path)
-    papers, address = authority.issue(host), f"{host}:2181"
+    cert_files, address = authority.issue(host), f"{host}:2181"
     (tmp_path / "coord.toml").write_text(f"client = '{address}'")
     (members := tmp_path / "members").mkdir()
     (tmp_path / "sitecustomize.py").write_text(HANGUPS)
@@ -59,8 +59,8 @@ def test_server_notifies_systemd_and_reloads_on_sighup(tmp_path: Path) -> None:
     variables = {
         "COORD_MEMBERS": f"1={host}:2281,2={host}:2282",
         **peer_tls_variables(Authority(members)),
-        "COORD_TLS_CERT": str(papers.cert),
-        "COORD_TLS_KEY": str(papers.key),
+        "COORD_TLS_CERT": str(cert_files.cert),
+        "COORD_TLS_KEY": str(cert_files.key),
         "NOTIFY_SOCKET": f"@{host}",
         "PYTHONPATH": str(tmp_path),
     }
@@ -74,9 +74,9 @@ def test_server_notifies_systemd_and_reloads_on_sighup(tmp_path: Path) -> None:
             before = serial_of(address, authority.client_context())
 
             # The same size and time, so that only the signal reveals the change.
-            status = papers.key.stat()
-            papers.key.write_bytes(bytes(status.st_size))
-            os.utime(papers.key, ns=(status.st_atime_ns, status.st_mtime_ns))
+            status = cert_files.key.stat()
+            cert_files.key.write_bytes(bytes(status.st_size))
+            os.utime(cert_files.key, ns=(status.st_atime_ns, status.st_mtime_ns))
             finished(["sh", "-c", command_of("ExecReload")], {"MAINPID": str(server.process.pid)})
             server.until_logged("the earlier version stays in use")
             assert serial_of(address, authority.client_context()) == before

@@ -33,7 +33,7 @@ FAR = 3
 VALUE_BYTES = 100_000
 
 
-class SlowWorld(SimulatedWorld):
+class BandwidthWorld(SimulatedWorld):
     def limit(self, megabits: float, far_member: int = FAR) -> None:
         self._links.network = replace(self._links.network, bandwidth=megabits * MEGABIT, far_member=far_member)
 
@@ -59,7 +59,7 @@ class SlowWorld(SimulatedWorld):
 
 
 @asynccontextmanager
-async def cluster(snapshot_log_bytes: int = NEVER) -> AsyncIterator[SlowWorld]:
+async def cluster(snapshot_log_bytes: int = NEVER) -> AsyncIterator[BandwidthWorld]:
     timing = TimingSettings()
     profile = ClusterProfile(
         seed=0,
@@ -74,7 +74,7 @@ async def cluster(snapshot_log_bytes: int = NEVER) -> AsyncIterator[SlowWorld]:
         retained_log_bytes=0,
     )
     async with virtual_time(Timeline(), 0, 120) as scheduler:
-        world = SlowWorld(SimulatedCluster(profile, scheduler.timeline, Random(0), Trace()), scheduler)
+        world = BandwidthWorld(SimulatedCluster(profile, scheduler.timeline, Random(0), Trace()), scheduler)
         await world.wait_for_leader()
         yield world
 

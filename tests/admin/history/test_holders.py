@@ -15,11 +15,11 @@ from coord_client import Client, Held, Item, connect
 from coord_client.recipes.holding import Lockable
 from coord_protocol.paths import OVERFLOW_SEQUENCE
 from tests.client.backends import on_both_backends
+from tests.client.client_world import ClientWorld, in_every_way
 from tests.client.contenders import PATH, curators, standing
 from tests.client.inline_server import UNREADABLE, InlineServer
 from tests.client.opening import client_of
 from tests.client.records import registered
-from tests.client.ways import ClientWorld, in_every_way
 
 RELEASED, DELETED, EXPIRED = DeletionReason.RELEASED, DeletionReason.DELETED, DeletionReason.EXPIRED
 

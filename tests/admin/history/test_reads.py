@@ -28,9 +28,9 @@ from coord_protocol.jute import Record
 from coord_protocol.paths import parent_of, split
 from coord_protocol.records import Permission
 from coord_protocol.requests import OpCode
+from tests.client.client_world import ClientWorld, in_every_way
 from tests.client.inline_server import UNREADABLE, Action, InlineServer
 from tests.client.opening import client_of
-from tests.client.ways import ClientWorld, in_every_way
 
 LOCAL = (ACL(Permission.ALL, "ip", "127.0.0.1"),)
 

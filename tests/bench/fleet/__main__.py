@@ -100,12 +100,12 @@ def main(*, clients: int, handshake_ms: float, rounds: int, data: Path | None, s
     names = list(scenarios or SCENARIOS)
     with TemporaryDirectory() as directory:
         authority = Authority(Path(directory))
-        papers = authority.issue("127.0.0.1")
-        context = create_context(TlsSettings(cert=papers.cert, key=papers.key, ca=authority.pem))
-        real_cost = handshakes.measure_real_cost(authority.client_context(papers), context)
+        cert_files = authority.issue("127.0.0.1")
+        context = create_context(TlsSettings(cert=cert_files.cert, key=cert_files.key, ca=authority.pem))
+        real_cost = handshakes.measure_real_cost(authority.client_context(cert_files), context)
 
         tally = Path(directory, "tally")
-        kind = WithOptions(*tls_options(authority, papers))
+        kind = WithOptions(*tls_options(authority, cert_files))
         kind.program = (sys.executable, "-m", handshakes.__name__, str(handshake_ms / 1000), str(tally), "serve")
         for name in names * rounds:
             with PartitionableEnsemble(kind) as ensemble:

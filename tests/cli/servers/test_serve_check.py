@@ -101,8 +101,8 @@ def wrong_key(setup: Setup) -> None:
 
 def shared_ca(setup: Setup) -> None:
     authority = Authority(setup.root)
-    papers = authority.issue("a")
-    files = f"ca = '{authority.pem}'\ncert = '{papers.cert}'\nkey = '{papers.key}'\n"
+    cert_files = authority.issue("a")
+    files = f"ca = '{authority.pem}'\ncert = '{cert_files.cert}'\nkey = '{cert_files.key}'\n"
     setup.configure(f"[tls]\n{files}[peer_tls]\n{files}")
 
 
@@ -154,8 +154,10 @@ def audit_log_in_closed_directory(setup: Setup) -> None:
 
 
 def certificate_of_another_ca(setup: Setup) -> None:
-    papers = Authority(setup.root).issue("127.0.0.1")
-    setup.configure(f"[peer_tls]\nca = '{Authority(setup.root).pem}'\ncert = '{papers.cert}'\nkey = '{papers.key}'")
+    cert_files = Authority(setup.root).issue("127.0.0.1")
+    setup.configure(
+        f"[peer_tls]\nca = '{Authority(setup.root).pem}'\ncert = '{cert_files.cert}'\nkey = '{cert_files.key}'"
+    )
 
 
 BROKEN: dict[str, tuple[Callable[[Setup], object], str]] = {
@@ -203,9 +205,9 @@ def test_check_fails_like_a_start(case: str, setup: Setup) -> None:
 
 
 def expiring_certificate(setup: Setup) -> None:
-    papers = Authority(setup.root).issue("127.0.0.1", days=5)
-    papers.key.chmod(0o644)
-    setup.give(f"--tls-cert={papers.cert}", f"--tls-key={papers.key}")
+    cert_files = Authority(setup.root).issue("127.0.0.1", days=5)
+    cert_files.key.chmod(0o644)
+    setup.give(f"--tls-cert={cert_files.cert}", f"--tls-key={cert_files.key}")
 
 
 def damaged_member(setup: Setup) -> None:

@@ -19,9 +19,9 @@ from coord_protocol.errors import (
 from coord_protocol.records import OPEN_ACL_UNSAFE
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
+from tests.client.client_world import ClientWorld, in_every_way
 from tests.client.inline_server import UNREADABLE, Action, InlineServer, Once
 from tests.client.opening import client_of, cut
-from tests.client.ways import ClientWorld, in_every_way
 
 CREATED, CHANGED, DELETED = EventType.CREATED, EventType.DATA_CHANGED, EventType.DELETED
 

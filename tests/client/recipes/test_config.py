@@ -17,10 +17,10 @@ from coord_protocol.address import Address
 from coord_protocol.errors import BadVersion, Code, ConnectionLost, InvalidRecord, NoAuth, NoNode
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
+from tests.client.client_world import ClientWorld, in_every_way
 from tests.client.inline_server import UNREADABLE, Action, InlineServer, Link, Once, Reply
 from tests.client.opening import client_of, cut
 from tests.client.records import Total
-from tests.client.ways import ClientWorld, in_every_way
 
 PATH = "/config/app"
 

@@ -9,11 +9,11 @@ import coord
 from coord_client import Counter
 from coord_protocol.errors import ExtensionUnavailable, InvalidRecord, LockLost
 from tests.client.backends import on_both_backends
+from tests.client.client_world import ClientWorld, in_every_way
 from tests.client.inline_server import InlineServer
 from tests.client.lost_answers import at_every_write
 from tests.client.opening import client_of
 from tests.client.strangers import in_thread, kazoo_of
-from tests.client.ways import ClientWorld, in_every_way
 
 PATH = "/visits/today"
 ADDITIONS = 10  # per client

@@ -4,8 +4,8 @@ import anyio
 import pytest
 
 from coord_protocol.errors import WaitTimeout
+from tests.client.client_world import ClientWorld, in_every_way
 from tests.client.contenders import curators, standing
-from tests.client.ways import ClientWorld, in_every_way
 
 pytestmark = pytest.mark.needs("java", "curator", "ci group")
 

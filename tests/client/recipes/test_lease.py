@@ -18,9 +18,9 @@ from coord_protocol.errors import (
 )
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_asyncio, on_both_backends
+from tests.client.client_world import ClientWorld, in_every_way
 from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.opening import client_of, cut
-from tests.client.ways import ClientWorld, in_every_way
 
 
 async def acquire_into(tokens: list[int], lock: Lock, owner: str) -> None:

@@ -7,9 +7,9 @@ from coord_client import Set
 from coord_protocol.errors import LockLost, NotEmpty
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_asyncio, on_both_backends
+from tests.client.client_world import ClientWorld, in_every_way
 from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.opening import client_of
-from tests.client.ways import ClientWorld, in_every_way
 
 
 @in_every_way(extensions=True)

@@ -10,8 +10,8 @@ from kazoo.client import KazooClient
 
 from coord_client import Create, Set
 from coord_protocol.errors import LockLost, NoCandidate, WaitTimeout
+from tests.client.client_world import SESSION_TIMEOUT, ClientWorld, in_every_way
 from tests.client.contenders import PATH, standing
-from tests.client.ways import SESSION_TIMEOUT, ClientWorld, in_every_way
 from tests.e2e.clusters import TEST_TIMEOUT
 
 

@@ -14,10 +14,10 @@ import coord
 from coord.core.replica import cluster_time
 from coord.testing.sim.timing.clock import MachineClock
 from coord_client import Client, ConnectionLost, InvalidRecord, LockLost, SessionExpired
+from tests.client.client_world import ClientWorld, in_every_way
 from tests.client.inline_server import InlineServer
 from tests.client.lost_answers import at_every_write
 from tests.client.opening import client_of
-from tests.client.ways import ClientWorld, in_every_way
 from tests.tiers import seeds
 
 pytestmark = pytest.mark.ci

@@ -18,10 +18,10 @@ from tests.backup.zookeeper_import.keeper import client_of as kazoo_of
 from tests.backup.zookeeper_import.writing import SnapshotFile, create, entry, log_file
 from tests.cli.commands import Shell
 from tests.client.backends import on_both_backends
+from tests.client.client_world import ClientWorld
 from tests.client.contenders import curators, standing
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of
-from tests.client.ways import ClientWorld
 
 pytestmark = pytest.mark.e2e
 

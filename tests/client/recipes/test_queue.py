@@ -25,10 +25,10 @@ from coord_protocol.errors import (
 from coord_protocol.records import OPEN_ACL_UNSAFE, READ_ACL_UNSAFE
 from coord_protocol.requests import OpCode
 from tests.client.backends import backend_of, on_both_backends
+from tests.client.client_world import ClientWorld, in_every_way
 from tests.client.inline_server import TICK, UNREADABLE, Action, InlineServer, Once
 from tests.client.lost_answers import at_every_write
 from tests.client.opening import client_of, cut
-from tests.client.ways import ClientWorld, in_every_way
 from tests.tiers import seeds
 
 PATH = "/a/jobs"

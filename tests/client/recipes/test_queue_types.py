@@ -11,9 +11,9 @@ import pydantic
 import pytest
 
 from coord_client import InvalidRecord
+from tests.client.client_world import ClientWorld, in_every_way
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of
-from tests.client.ways import ClientWorld, in_every_way
 
 PATH: Final = "/jobs"
 

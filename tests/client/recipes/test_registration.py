@@ -12,11 +12,11 @@ from coord_protocol.jute import Record
 from coord_protocol.records import OPEN_ACL_UNSAFE, READ_ACL_UNSAFE
 from coord_protocol.requests import CreateMode, CreateRequest, OpCode
 from tests.client.backends import backend_of, on_both_backends
+from tests.client.client_world import ClientWorld, in_every_way
 from tests.client.inline_server import Action, InlineServer, Reply
 from tests.client.lost_answers import at_every_write
 from tests.client.opening import client_of
 from tests.client.records import Total, registered
-from tests.client.ways import ClientWorld, in_every_way
 
 PATH = "/services/mail"
 

@@ -29,11 +29,11 @@ from coord_client.recipes.replicated._backlog import MAX_PAUSE_FACTOR
 from coord_protocol.records import READ_ACL_UNSAFE
 from coord_protocol.requests import OpCode
 from tests.client.backends import backend_of, block, on_both_backends
+from tests.client.client_world import ClientWorld, in_every_way
 from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.lost_answers import at_every_write, partition_at_next_append
 from tests.client.opening import client_of, cut
 from tests.client.recipes.bank import PATH, Account, balances, open_bank, outcomes_of, transfer, write
-from tests.client.ways import ClientWorld, in_every_way
 
 # The API.
 

@@ -20,10 +20,10 @@ from coord_protocol.errors import NoAuth
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE, Permission
 from coord_protocol.requests import OpCode
 from tests.client.backends import block, on_both_backends
+from tests.client.client_world import ClientWorld, in_every_way
 from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.opening import client_of, cut
 from tests.client.records import Total, add
-from tests.client.ways import ClientWorld, in_every_way
 
 SHORT = 0.05  # seconds
 CLEAN_UP = 1.1  # seconds by which a call may exceed its timeout, for a last answer and to undo its writes

@@ -29,10 +29,10 @@ def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
 def address(authority: Authority, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """Address of a server that requires client certificates."""
     directory = tmp_path_factory.mktemp("server")
-    address, papers = f"{LOOPBACK}:{free_ports(1)[0]}", authority.issue(LOOPBACK)
+    address, cert_files = f"{LOOPBACK}:{free_ports(1)[0]}", authority.issue(LOOPBACK)
     command = [
         *(sys.executable, "-m", "coord", "serve", "--data", str(directory / "data"), "--client", address),
-        *("--tls-cert", str(papers.cert), "--tls-key", str(papers.key), "--tls-ca", str(authority.pem)),
+        *("--tls-cert", str(cert_files.cert), "--tls-key", str(cert_files.key), "--tls-ca", str(authority.pem)),
     ]
     with serving(command, address, directory):
         yield address

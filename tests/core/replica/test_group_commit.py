@@ -4,7 +4,7 @@ import pytest
 
 from coord.core.replica.leadership.proposer import GROUP_WAIT, MAX_HOLD
 from coord_protocol.requests import OpCode, SetDataRequest
-from tests.core.slow_world import SlowWorld
+from tests.core.delayed_world import DelayedWorld
 
 ROUND_TRIP, SYNC = 0.06, 0.002
 
@@ -13,7 +13,7 @@ class Writer:
     """A client in a cluster with slow links and disks."""
 
     def __init__(self, sync: float = SYNC, *, round_trip: float = ROUND_TRIP, at_leader: bool = True) -> None:
-        self.world = world = SlowWorld(0.0, 0.0, {})
+        self.world = world = DelayedWorld(0.0, 0.0, {})
         leader = world.leader.member
         self._client = world.client(leader if at_leader else min(set(world.replicas) - {leader}))
         self._client.connect()

@@ -134,8 +134,8 @@ def install_with_own_secrets(host: Host, options: str) -> str:
         directory = host.directory / secret
         directory.mkdir()
         authority = Authority(directory)
-        papers = authority.issue(FIRST_POD)
-        for key, file in {"ca.crt": authority.pem, "tls.crt": papers.cert, "tls.key": papers.key}.items():
+        cert_files = authority.issue(FIRST_POD)
+        for key, file in {"ca.crt": authority.pem, "tls.crt": cert_files.cert, "tls.key": cert_files.key}.items():
             file.rename(directory / key)
         host.run(f"kubectl create secret generic {secret} --from-file={secret}")
     values = "image=registry.test/coord:0.1.0,peerTlsSecret=members"

@@ -32,8 +32,8 @@ def certified(tmp_path_factory: pytest.TempPathFactory) -> Certified:
     authorities = {name: Authority(tmp_path_factory.mktemp(name)) for name in ("ours", "another")}
 
     def build_start_tls(issuer: str = "ours", trusted: str = "ours", days: int = 365) -> StartTls | None:
-        papers = authorities[issuer].issue("member.example", days=days)
-        files = PeerTls(authorities[trusted].pem, papers.cert, papers.key)
+        cert_files = authorities[issuer].issue("member.example", days=days)
+        files = PeerTls(authorities[trusted].pem, cert_files.cert, cert_files.key)
         contexts = {
             True: create_context(files, "peer_tls"),
             False: create_context(files, "peer_tls", ssl.PROTOCOL_TLS_CLIENT),

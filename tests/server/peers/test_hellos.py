@@ -34,8 +34,8 @@ from tests.waiting import until
 
 
 def credentials(authority: Authority, name: str, ca: Path) -> StartTls | None:
-    papers = authority.issue(name)
-    return load_peer_credentials(Settings(peer_tls=PeerTls(ca, papers.cert, papers.key))).value
+    cert_files = authority.issue(name)
+    return load_peer_credentials(Settings(peer_tls=PeerTls(ca, cert_files.cert, cert_files.key))).value
 
 
 async def hear(sender: Link, receiver: Link) -> Input:

@@ -28,8 +28,8 @@ def authority(tmp_path: Path) -> Authority:
 
 @pytest.fixture
 def files(authority: Authority) -> TlsSettings:
-    papers = authority.issue("127.0.0.1")
-    return TlsSettings(cert=papers.cert, key=papers.key, ca=authority.pem)
+    cert_files = authority.issue("127.0.0.1")
+    return TlsSettings(cert=cert_files.cert, key=cert_files.key, ca=authority.pem)
 
 
 def test_error_names_the_unusable_file_and_the_remedy(authority: Authority, files: TlsSettings, tmp_path: Path) -> None:

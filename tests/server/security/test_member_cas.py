@@ -26,8 +26,8 @@ def configure(directory: Path, cas: Authorities, tls: str, peer_tls: str) -> Pat
     """Write a configuration. Each table is given as the CA of its `cert`, followed by the CAs in its `ca`."""
     lines = ["tls.required = true"]
     for table, (issuer, *trusted) in ("tls", tls.split()), ("peer_tls", peer_tls.split()):
-        papers = cas[issuer].issue("server.example")
-        files = {"cert": papers.cert.read_text(), "key": papers.key.read_text()}
+        cert_files = cas[issuer].issue("server.example")
+        files = {"cert": cert_files.cert.read_text(), "key": cert_files.key.read_text()}
         files |= {"ca": "".join(cas[name].pem.read_text() for name in trusted)} if trusted else {}
         for name, text in files.items():
             (path := directory / f"{table}.{name}").write_text(text)

@@ -12,19 +12,19 @@ from tests.certificates import Authority
 async def test_certificate_is_replaced_without_a_restart(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """An invalid file changes nothing."""
     authority = Authority(tmp_path)
-    papers = authority.issue("member.example")
-    credentials = load_peer_credentials(Settings(peer_tls=PeerTls(authority.pem, papers.cert, papers.key)))
+    cert_files = authority.issue("member.example")
+    credentials = load_peer_credentials(Settings(peer_tls=PeerTls(authority.pem, cert_files.cert, cert_files.key)))
     old = credentials.value
 
-    papers.key.write_text("no key")
+    cert_files.key.write_text("no key")
     await credentials.check()
     assert "the earlier version stays in use: peer_tls.key" in caplog.text
     assert credentials.value is old
 
     (other := tmp_path / "other").mkdir()
     foreign = Authority(other).issue("member.example")
-    foreign.cert.replace(papers.cert)
-    foreign.key.replace(papers.key)
+    foreign.cert.replace(cert_files.cert)
+    foreign.key.replace(cert_files.key)
     await credentials.check()
     assert "the earlier version stays in use: members would refuse peer_tls.cert" in caplog.text
     assert credentials.value is old
@@ -35,12 +35,18 @@ async def test_certificate_is_replaced_without_a_restart(tmp_path: Path, caplog:
 
 
 def test_error_names_the_unusable_credential(tmp_path: Path) -> None:
-    papers = Authority(tmp_path).issue("member.example")
+    cert_files = Authority(tmp_path).issue("member.example")
     empty, nowhere = tmp_path / "empty", tmp_path / "nowhere"
     empty.write_text("\n")
     for settings, expected in [
-        (Settings(peer_tls=PeerTls(nowhere, papers.cert, papers.key)), f"peer_tls.ca = '{nowhere}': No such file"),
-        (Settings(peer_tls=PeerTls(papers.cert, papers.cert, empty)), f"peer_tls.key = '{empty}': expected a private"),
+        (
+            Settings(peer_tls=PeerTls(nowhere, cert_files.cert, cert_files.key)),
+            f"peer_tls.ca = '{nowhere}': No such file",
+        ),
+        (
+            Settings(peer_tls=PeerTls(cert_files.cert, cert_files.cert, empty)),
+            f"peer_tls.key = '{empty}': expected a private",
+        ),
     ]:
         with pytest.raises(ConfigError, match=expected):
             load_peer_credentials(settings)

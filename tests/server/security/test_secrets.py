@@ -69,8 +69,8 @@ async def test_file_that_hangs_delays_neither_other_files_nor_the_stop(
 async def test_server_warns_of_an_expiring_file_once_a_day(
     tmp_path: Path, mock_clock: trio.testing.MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
-    papers = Authority(tmp_path).issue("127.0.0.1", days=3)
-    secrets = Secrets(Settings(tls=TlsSettings(cert=papers.cert, key=papers.key)))
+    cert_files = Authority(tmp_path).issue("127.0.0.1", days=3)
+    secrets = Secrets(Settings(tls=TlsSettings(cert=cert_files.cert, key=cert_files.key)))
     counts = []
 
     async with trio.open_nursery() as nursery:

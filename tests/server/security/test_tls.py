@@ -26,7 +26,7 @@ from coord.server.server import RunningServer, serve
 from coord.server.storage.memory import MemoryFiles
 from coord_protocol.address import Address
 from coord_protocol.frames import frame
-from tests.certificates import Authority, Papers
+from tests.certificates import Authority, CertFiles
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.server.listening_hub import FIRST_REQUEST, ListeningHub, is_closed, listening_hub
 
@@ -43,23 +43,23 @@ def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
 
 
 @pytest.fixture(scope="module")
-def server(authority: Authority) -> Papers:
+def server(authority: Authority) -> CertFiles:
     return authority.issue("127.0.0.1")
 
 
 @pytest.fixture(scope="module")
-def alice(authority: Authority) -> Papers:
+def alice(authority: Authority) -> CertFiles:
     return authority.issue("alice@example.org", "alice")
 
 
 @pytest.fixture
-def certificates(server: Papers) -> Certificates:
+def certificates(server: CertFiles) -> Certificates:
     """Certificates of a server that does not require client certificates."""
     return load_certificates(TlsSettings(cert=server.cert, key=server.key), PeerTls())
 
 
 @pytest.fixture
-def strict(authority: Authority, server: Papers) -> Certificates:
+def strict(authority: Authority, server: CertFiles) -> Certificates:
     """Certificates of a server that requires client certificates."""
     return load_certificates(TlsSettings(cert=server.cert, key=server.key, ca=authority.pem), PeerTls())
 
@@ -82,7 +82,9 @@ def knock(address: object, context: ssl.SSLContext, session: ssl.SSLSession | No
     return sock
 
 
-async def test_one_port_accepts_plain_text_and_tls(authority: Authority, strict: Certificates, alice: Papers) -> None:
+async def test_one_port_accepts_plain_text_and_tls(
+    authority: Authority, strict: Certificates, alice: CertFiles
+) -> None:
     async with listening_hub(strict) as one:
         with one.client() as plain:
             plain.sendall(WORDS)
@@ -122,7 +124,7 @@ async def test_tls_port_refuses_plain_text(
 
 
 async def test_required_tls_forbids_plain_text_at_the_client_port(
-    server: Papers, caplog: pytest.LogCaptureFixture
+    server: CertFiles, caplog: pytest.LogCaptureFixture
 ) -> None:
     """This also applies to four-letter words."""
     tls = TlsSettings(cert=server.cert, key=server.key, required=True)
@@ -162,10 +164,10 @@ async def test_client_without_a_valid_certificate_is_refused(
         (late, "certificate has expired", "certificate expired"),
     ]
     async with listening_hub(strict) as one:
-        for papers, logged, client_error in refused:
+        for cert_files, logged, client_error in refused:
 
-            def be_refused(papers: Papers | None = papers) -> bytes:
-                with knock(one.address, authority.client_context(papers)) as sock:
+            def be_refused(cert_files: CertFiles | None = cert_files) -> bytes:
+                with knock(one.address, authority.client_context(cert_files)) as sock:
                     return sock.recv(1)
 
             with pytest.raises(ssl.SSLError, match=client_error):
@@ -177,7 +179,7 @@ async def test_client_without_a_valid_certificate_is_refused(
 
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
 async def test_client_that_resumes_a_tls_session_keeps_its_identity(
-    authority: Authority, strict: Certificates, alice: Papers, version: ssl.TLSVersion
+    authority: Authority, strict: Certificates, alice: CertFiles, version: ssl.TLSVersion
 ) -> None:
     """The certificate is not sent again. A server that forgot it would refuse the client access to its own znodes."""
     context = authority.client_context(alice)
@@ -193,7 +195,7 @@ async def test_client_that_resumes_a_tls_session_keeps_its_identity(
 
 
 async def test_certificate_of_a_connected_client_is_reported_once(
-    authority: Authority, strict: Certificates, alice: Papers, caplog: pytest.LogCaptureFixture
+    authority: Authority, strict: Certificates, alice: CertFiles, caplog: pytest.LogCaptureFixture
 ) -> None:
     soon = authority.client_context(authority.issue("bob@example.org", "bob", days=3))
     async with listening_hub(strict) as one:

@@ -10,7 +10,7 @@ from coord.server.configuration.loading import load_settings
 from tests.core.world import World
 
 
-class SlowWorld(World):
+class DelayedWorld(World):
     """The first leader is elected without delays. After that, each link and each sync takes the given seconds."""
 
     def __init__(self, round_trip: float, sync: float, flags: Mapping[str, Any], size: int = 3) -> None:
