@@ -24,6 +24,9 @@ import coord_protocol
 from coord.core import status
 from coord.core.features.crdt import deltas
 from coord.core.frontend.operations import OPERATIONS
+from coord.core.raft.types import Index, MemberId
+from coord.core.replica.messages import CompareState
+from coord.core.state.log.feature_levels import FEATURE_LEVELS
 from coord.server.peers import codec, handshake
 from coord_protocol import extensions, frames, jute, multi, numbering, records, requests
 from coord_protocol.extensions import OptionalDataType
@@ -42,12 +45,35 @@ _WIRE_TYPES: dict[object, str] = {
     OptionalDataType: "optional DataType",
 }
 
+_RULE_CONSTANTS = {
+    "coord.core.state.cluster.members": "MAX_MEMBERS",
+    "coord.core.state.locks.lease_operations": "LEASES_SHARE",
+    "coord.core.state.log.commands": "MAX_BLOCK_BYTES MAX_BLOCK_COUNT MAX_FORWARDED_BYTES",
+    "coord.core.state.sessions.leases": """EXPIRED_ZNODES_PER_MS LEASE_BYTES MAX_EXPIRED_ZNODES MAX_GRACE_MS
+        MAX_IDENTITIES MAX_LEASES_BYTES MAX_SESSIONS_BYTES SMALL_BYTES""",
+    "coord.core.state.sessions.remembered": "MAX_SESSION_BYTES MAX_SESSION_OUTCOMES MAX_TOTAL_BYTES _SHRINKING_SHARES",
+    "coord.core.state.subtrees.chain": "START_MS",
+    "coord.core.state.subtrees.crdt.delta": "MAX_CLIENTS VERSION_BITS",
+    "coord.core.state.subtrees.policies": "MAX_POLICY_BYTES",
+    "coord.core.state.znodes.acl": "ENTRY_BYTES",
+    "coord.core.state.znodes.quotas": "BASE_OVERHEAD_BYTES MAX_QUOTA_TEXT_BYTES OVERHEAD_BYTES_PER_ZNODE",
+    "coord.core.state.znodes.system": "MAX_SYSTEM_ZNODES",
+    "coord_protocol.locks": "MAX_PERMITS",
+    "coord_protocol.numbering": "OUTCOME_BYTES SMALL_OUTCOMES_BYTES",
+    "coord_protocol.paths": "MAX_DEPTH MAX_PATH_LENGTH MAX_SEQUENCE",
+    "coord_protocol.policies": "MAX_SUBTREE_DEPTH MAX_SUBTREE_LENGTH",
+    "coord_protocol.queues": "MAX_RETRY_DELAY_MS RESERVATION_MS SHORT_TEXT_BYTES",
+}
+"""Constants that decide the outcome of a command, by module. The frozen logs are too small to reach most of them."""
+
 
 def layouts() -> list[str]:
     """Return the lines for this commit."""
     lines = {f"client {line}" for line in _client_protocol()}
     lines |= {f"status {line}" for line in _status_document()}
     lines |= {f"member {line}" for line in _member_formats()}
+    lines |= {f"rule {line}" for line in _rules()}
+    lines |= {f"link {line}" for line in _links()}
     return sorted(lines)
 
 
@@ -127,6 +153,28 @@ def _member_formats() -> Iterator[str]:
             assert isinstance(record, inspect.StructType)
             tag = "" if record.tag is None else f" tag {record.tag}"
             yield f"{kind.__name__}({_msgspec_fields(record.fields)}){tag}"
+
+
+def _rules() -> Iterator[str]:
+    """Yield the tables and limits with which all members must apply the log."""
+    for number, level in FEATURE_LEVELS.items():
+        yield f"feature level {number} has the tags {sorted(level.tags)} and the modes {sorted(level.modes)}"
+    for module, names in _RULE_CONSTANTS.items():
+        for name in names.split():
+            yield f"{name} = {getattr(import_module(module), name)}"
+
+
+def _links() -> Iterator[str]:
+    """Yield what the layouts of the messages do not show about a link between members."""
+    oldest, newest = handshake.SUPPORTED_VERSIONS
+    for version in range(oldest, newest + 1):
+        yield f"version {version}"
+    for name, value in vars(handshake).items():
+        if name.endswith("MAGIC"):
+            yield f"{name} = {value!r}"
+    hello = handshake.LinkHello(handshake.Versions(1, 2), 3, MemberId(4), MemberId(5), 6, 7, Index(8), 9)
+    yield f"hello {hello.encode().hex()}"
+    yield f"frame {codec.encode_frame([CompareState(Index(7))]).hex()}"
 
 
 def _msgspec_fields(fields: tuple[inspect.Field, ...]) -> str:

@@ -49,7 +49,7 @@ NEITHER_READ_NOR_ACQUIRING: Final = {
     OpCode.SNAPSHOT,
     OpCode.TRANSFER_LEADERSHIP,
 }
-"""Writes that give the session no znode, and requests that the client never sends from a lock's block."""
+"""Writes that give the session no znode, operators' requests, and opcodes that are never the request of a call."""
 
 IDEMPOTENT_WRITES: Final = {OpCode.CONTEND, OpCode.CRDT, OpCode.RECALL}
 
