@@ -30,8 +30,8 @@ class MemberInfo(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Id of the member's data directory; 0 until the id is known. If the member comes back with another id, it has lost
     its votes and its log."""
     client: str = ""
-    """HOST:PORT for /zookeeper/config, from a `reconfig` or from the settings of the first leader; "" for none. An
-    address that the running member publishes has priority."""
+    """HOST:PORT for /zookeeper/config, from a `reconfig`; "" for none. An address that the running member publishes
+    has priority."""
     election: str = ""
     """Second port of the member in ZooKeeper's syntax (the election port), as a `reconfig` has set it."""
     awaits_vote: bool = False

@@ -31,13 +31,6 @@ def test_client_addresses_appear_only_if_all_voters_have_one() -> None:
     assert [line.partition(";")[2] for line in lines(infos, {A: first, B: second})] == ["a:2181", "b:2181"]
 
 
-def test_initial_client_address_counts_until_the_member_announces_its_own_settings() -> None:
-    infos = [MemberInfo(A, "a:2281", client="a:2181"), MemberInfo(B, "b:2281", client="b:2181")]
-
-    assert [line.partition(";")[2] for line in lines(infos, {})] == ["a:2181", "b:2181"]
-    assert ";" not in "".join(lines(infos, {B: Addresses("b:2181")}))
-
-
 @pytest.mark.parametrize(
     ("host", "line"),
     [("a", "server.3=a:2283:3883:participant;a:2183"), ("b", "server.3=localhost:2283:3883:participant")],
@@ -45,9 +38,10 @@ def test_initial_client_address_counts_until_the_member_announces_its_own_settin
 def test_wildcards_of_a_reconfig_stand_for_the_host_of_all_other_members(host: str, line: str) -> None:
     """Curator's tests add servers in this way."""
     added = MemberInfo(MemberId(3), "0.0.0.0:2283", client="0.0.0.0:2183", election="3883")
-    infos = [MemberInfo(A, "a:2281", client="a:2181"), MemberInfo(B, f"{host}:2282", client=f"{host}:2182"), added]
+    infos = [MemberInfo(A, "a:2281"), MemberInfo(B, f"{host}:2282"), added]
+    announced = {A: Addresses("a:2181", is_published=True), B: Addresses(f"{host}:2182", is_published=True)}
 
-    assert lines(infos, {})[-1] == line
+    assert lines(infos, announced)[-1] == line
 
 
 @pytest.mark.parametrize("wildcard", ["0.0.0.0", "0", "[::]", "[0:0:0:0:0:0:0:0]", "[::0]", "[::ffff:0.0.0.0]"])

@@ -145,8 +145,7 @@ def _requested_client(info: MemberInfo, own: Addresses) -> str:
     """Return the client address that the operator has asked to publish for a member, or ""."""
     if own.is_published:
         return own.client
-    # The settings of other members stand in for a member's own settings only until it has started.
-    return info.client if info.is_from_reconfig or own == NOTHING_ANNOUNCED else ""
+    return info.client if info.is_from_reconfig else ""
 
 
 def _format_config(membership: Membership, infos: list[MemberInfo]) -> bytes:
