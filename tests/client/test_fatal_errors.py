@@ -91,6 +91,24 @@ async def test_base_exception_of_a_background_function_is_fatal() -> None:
 
 
 @on_both_backends
+async def test_failed_client_is_closed_while_its_other_work_is_still_stopping() -> None:
+    async def work(_: object) -> None:
+        await anyio.sleep(10)
+
+    scope = AsyncExitStack()
+    client = await scope.enter_async_context(client_of(InlineServer()))
+    await scope.enter_async_context(client.election("/slow").running(work))
+    await anyio.sleep(1)
+
+    await scope.enter_async_context(client.election("/leader").running(panic))
+    await anyio.sleep(1)
+
+    assert client.is_closed
+    with pytest.raises(Panic):
+        await scope.aclose()
+
+
+@on_both_backends
 async def test_failing_log_filter_closes_only_the_client() -> None:
     server = InlineServer(sasl_users={"ann": "old"})
 

@@ -59,7 +59,7 @@ def test_each_request_is_in_exactly_one_table() -> None:
         tables = [table for table in (_READS, _ACQUIRING, NEITHER_READ_NOR_ACQUIRING) if operation.opcode in table]
 
         assert len(tables) == 1, (
-            f"list {operation.opcode.name} in _READS if it changes nothing, in _ACQUIRING if it can make the session"
+            f"list {operation.opcode.name} in _READS if a call reads with it, in _ACQUIRING if it can make the session"
             " own a znode (both in coord_client/_session/session.py), and otherwise in NEITHER_READ_NOR_ACQUIRING"
         )
 

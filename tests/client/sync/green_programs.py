@@ -100,6 +100,7 @@ def interrupts_waits() -> None:
     import gevent
 
     main = gevent.getcurrent()
+    calls_left = 0
 
     def interrupt(frame: object, event: str, argument: object) -> None:
         nonlocal calls_left

@@ -10,6 +10,7 @@ from coord.core.frontend.events import ClientsDisconnected
 from coord.core.raft.types import MemberId
 from coord.core.replica.inputs import DataLost
 from coord_protocol.errors import Code
+from coord_protocol.extensions import EXTENSIONS_VERSION
 from coord_protocol.frames import PING_XID, frame
 from coord_protocol.requests import ConnectRequest, ConnectResponse, ExistsRequest, OpCode, SetDataRequest, SyncRequest
 from tests.core.crdt_subtrees import crdt_world
@@ -27,10 +28,12 @@ def follower_of(world: World) -> MemberId:
     return MemberId(world.leader.member % 3 + 1)
 
 
-def greet(world: World, member: int, timeout: float, session: ConnectResponse | None = None, zxid: int = 0) -> Client:
+def greet(
+    world: World, member: int, timeout: float, session: ConnectResponse | None = None, zxid: int = 0, version: int = 0
+) -> Client:
     client = world.client(member)
     number, password = (0, bytes(16)) if session is None else (session.session_id, session.password)
-    client.send(frame(ConnectRequest(0, zxid, round(timeout * 1000), number, password, False).encode()))
+    client.send(frame(ConnectRequest(version, zxid, round(timeout * 1000), number, password, False).encode()))
     world.settle()
     return client
 
@@ -141,6 +144,28 @@ def test_client_leaves_an_outage_as_soon_as_it_may_get_no_more_replies(has_led: 
 
     assert seconds_until_closed(client, 12) == pytest.approx(12 / 3 + 0.5, abs=2 * STEP)
     assert_resumes_elsewhere(world, member, session)
+
+
+@pytest.mark.parametrize(("activity", "closed_after"), [(ping, 8), (read, 4.5), (write, 4.5), (sync, 4.5)])
+def test_sdk_client_stays_longer_in_an_outage_only_if_it_is_idle(activity: Activity, closed_after: float) -> None:
+    world = World(3)
+    member = follower_of(world)
+    client = greet(world, member, 12, version=EXTENSIONS_VERSION)
+    isolate(world, member)
+
+    assert seconds_until_closed(client, 12, activity) == pytest.approx(closed_after, abs=3 * STEP)
+
+
+def test_sdk_client_of_a_congested_server_does_not_count_as_idle() -> None:
+    """The server may not have read its request."""
+    world = World(3, max_outstanding_bytes=1)
+    member = follower_of(world)
+    writer = greet(world, member, 12)
+    unread = greet(world, member, 12, version=EXTENSIONS_VERSION)
+    isolate(world, member)
+    write(writer)
+
+    seconds_until_closed(unread, 4.5 + 3 * STEP)
 
 
 def test_congested_server_disconnects_a_client_whose_pings_it_does_not_read() -> None:
