@@ -1,65 +1,98 @@
-"""Short logs with every kind of command, valid or not. The sample's log has only the successful writes of one client.
+"""The short logs that the core's tests apply. They reach the refusals and rare commands that the sample's log lacks.
 
-The logs are frozen as bytes, so that later changes to their generators do not affect them.
+The logs are frozen as bytes, so later changes to these tests do not affect them.
 """
 
 import lzma
-from contextlib import suppress
-from random import Random
-from typing import Final
+import subprocess
+import sys
+from collections import defaultdict
+from collections.abc import Iterator
+from typing import Any, Final
 
 import msgspec
+import pytest
 
-from coord.core.raft import MalformedMessage
-from coord.core.raft.types import EntryBatch
-from coord.core.state.log import command_bodies as bodies
-from coord.core.state.log.commands import KINDS
-from coord_protocol.errors import MarshallingError
-from tests.core.state.world import batch_of
-from tests.fuzz.commands import Hostile, TwoMachines, as_sent, example_of, made, mutations
+from coord.core.raft.types import EntryBatch, MemberId
+from coord.core.state.log.origins import Origin
+from coord.core.state.machine import Machine
+from coord.core.state.znodes.watches import Watches
 from tests.release import LOGS
 
-RANDOM_LOGS: Final = 20
-RANDOM_COMMANDS: Final = 100  # in each of these logs
-MAX_COMMAND_BYTES: Final = 10_000  # keeps the file small
-LATER_CLOCKS_MS: Final = (2_000, 11_000, 12_000, 100_000)  # before and after the ends of delays, sessions and leases
+RECORDED_TESTS: Final = ("tests/core/state", "tests/core/features", "tests/core/frontend", "tests/core/replica")
 
-Logs = dict[str, list[EntryBatch]]
+# Longer logs are cut off, so that the file stays small and its replay takes only seconds.
+MAX_BATCHES: Final = 40
+MAX_LOG_BYTES: Final = 10_000
+
+Log = list[EntryBatch]
 
 
-def read_logs() -> Logs:
-    return msgspec.msgpack.decode(lzma.decompress(LOGS.read_bytes()), type=Logs)
+def read_logs() -> dict[str, list[Log]]:
+    """Return the frozen logs, by the name of the test module that has produced them."""
+    return msgspec.msgpack.decode(lzma.decompress(LOGS.read_bytes()), type=dict[str, list[Log]])
 
 
 def write_logs() -> None:
-    logs: Logs = {}
-    for kind in KINDS.values():
-        if kind is not bodies.InitCluster:  # each log begins with it
-            example = example_of(kind)
-            logs[kind.__name__] = _build_log([as_sent(kind, command) for command in (example, *mutations(example))])
-    for seed in range(RANDOM_LOGS):
-        logs[f"random-{seed}"] = _build_log(_draw_commands(seed))
-    LOGS.write_bytes(lzma.compress(msgspec.msgpack.encode(logs)))
+    """Run the `RECORDED_TESTS`, and freeze their logs."""
+    command = [sys.executable, "-m", "pytest", "--quiet", "--numprocesses=0", "-p", __name__, *RECORDED_TESTS]
+    subprocess.run(command, check=True)
 
 
-def _draw_commands(seed: int) -> list[bytes]:
-    hostile = Hostile(Random(seed))
-    machines = TwoMachines()
-    drawn = []
-    for _ in range(RANDOM_COMMANDS):
-        with suppress(MarshallingError):
-            drawn.append(made(hostile, machines.session, machines.lease))
-    return [command for command in drawn if len(command) <= MAX_COMMAND_BYTES]
+def replay(log: Log) -> Iterator[Machine]:
+    """Apply a log to a new machine, and yield that machine after each entry batch."""
+    machine = Machine(Watches())
+    for batch in log:
+        machine.apply(batch, Origin(MemberId(0), 0), lambda zxid, outcome: None)
+        yield machine
 
 
-def _build_log(commands: list[bytes]) -> list[EntryBatch]:
-    """Return a log that applies the commands at this release's feature level, and then lets time pass."""
-    machines = TwoMachines()
-    for command in commands:
-        with suppress(MalformedMessage):
-            machines.forward(command)
+def pytest_configure(config: pytest.Config) -> None:
+    config.pluginmanager.register(_Recorder())
 
-    log = machines.log
-    for clock_ms in LATER_CLOCKS_MS:
-        log.append(batch_of(log[-1].last + 1, 1, clock_ms, machines.machine.time_ms + clock_ms, []))
-    return log
+
+class _Recorder:
+    """A plugin for pytest that keeps the longest log of each test."""
+
+    def __init__(self) -> None:
+        self.logs: defaultdict[str, list[Log]] = defaultdict(list)
+
+    @pytest.fixture(autouse=True)
+    def record_log(self, request: pytest.FixtureRequest) -> Iterator[None]:
+        applied: defaultdict[int, Log] = defaultdict(list)
+        steps = Machine.steps
+
+        def record(machine: Machine, batch: EntryBatch, *arguments: Any) -> Iterator[None]:
+            if _can_extend(applied[id(machine)], batch):
+                applied[id(machine)].append(batch)
+            return steps(machine, batch, *arguments)
+
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(Machine, "steps", record)
+            yield
+
+        log = max(applied.values(), key=len, default=[])
+        module = request.module.__name__
+        if log and log not in self.logs[module]:
+            self.logs[module].append(log)
+
+    def pytest_sessionfinish(self) -> None:
+        """Write the logs. Only now, without the tests' patches, does a replay show which logs stop a server."""
+        for module, logs in self.logs.items():
+            self.logs[module] = [log for log in logs if _can_be_applied(log)]
+        LOGS.write_bytes(lzma.compress(msgspec.msgpack.encode(self.logs)))
+
+
+def _can_extend(log: Log, batch: EntryBatch) -> bool:
+    next_index = log[-1].last + 1 if log else 1
+    if batch.first != next_index or len(log) == MAX_BATCHES:
+        return False
+    return sum(len(each.data) for each in (*log, batch)) <= MAX_LOG_BYTES
+
+
+def _can_be_applied(log: Log) -> bool:
+    try:
+        list(replay(log))
+    except Exception:  # some tests damage their log, or activate the level of a later release
+        return False
+    return True
