@@ -20,7 +20,7 @@ FIRST_EXTENSION: Final = 1000  # the lowest opcode of an extension, and minus th
 
 OF_ZOOKEEPER: Final = (
     *(requests.ConnectRequest, requests.ConnectResponse, requests.CreateResponse, requests.Create2Response),
-    *(requests.CreateMode, requests.WatcherType, values.EventType),
+    *(requests.SetDataResponse, requests.CreateMode, requests.WatcherType, values.EventType),
 )
 """The records and constants of ZooKeeper that the extensions use. The page leaves out the others."""
 
