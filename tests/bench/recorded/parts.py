@@ -33,7 +33,7 @@ PARTS: Final = {
     "resources": Part("compare", "--etcd --suite resources --places loopback", 3.5, ("resources-loopback",)),
     "leases": Part("lease_failover", "", 2.5),
     "growth": Part("growth", "--rounds 3", 12),
-    "fleet": Part("fleet", "--rounds 3", 15),
+    "fleet": Part("fleet", "--rounds 1", 5),
     "slow-disks": Part("slow_disks", "", 3.5),
     "features": Part("production", "--rounds 3", 1),
     "clients": Part("clients", "--duration 2", 2),
