@@ -5,8 +5,12 @@ from typing import Any
 
 import pytest
 
+from coord.core.raft import Persist
+from coord.core.raft.types import Integrity
 from coord.core.replica.snapshots.writer import SnapshotWriter
 from coord.testing.sim.profile import Hardware
+from coord.testing.sim.servers.disk_threads import VirtualDisk
+from coord.testing.sim.servers.turns import Killed
 from tests.sim import scenarios
 from tests.sim.faults.kinds import CutFollowers, LoseWrites, RollBack, SlowDisk, Upgrade
 from tests.sim.faults.moves import Add, DamageLog, PutBack, Remove, Return
@@ -54,6 +58,22 @@ def test_member_is_removed_before_a_leader_notices_its_loss_and_returns() -> Non
     changes = Remove(1.5, 2, stops=False), Return(2.6, is_wiped=True)
 
     scenario("queue", 4.0, *loss, *changes, **FAST_ELECTIONS).reach("writes lost")
+
+
+def test_member_crashes_just_after_it_has_stored_that_it_is_intact(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The disk never reports the end of that write. The checks must forget the loss all the same."""
+    write = VirtualDisk._write
+
+    def write_and_crash(self: VirtualDisk, persists: list[Persist]) -> None:
+        write(self, persists)
+        if any(persist.integrity is Integrity.INTACT for persist in persists):
+            self.files.settle()
+            self._loop.environment.trace.mark("crash after a recovery")
+            raise Killed
+
+    monkeypatch.setattr(VirtualDisk, "_write", write_and_crash)
+
+    scenarios.WIPE.but(duration=4.0, **FAST_ELECTIONS).reach("crash after a recovery")
 
 
 LONG_CHAIN_VALUES = with_bulk(with_limits(replace(chain(4.0).profile, workloads=()), scaled(128)))

@@ -147,6 +147,8 @@ class Invariants:
         self._aware: set[MemberId] = set()
         """Members that have learned of their loss. They stay here until they restart: a member that was told that it is
         intact may still be writing that to its disk."""
+        self._restoring: set[MemberId] = set()
+        """Members whose disks have begun to store that they are intact again. A crash may leave that write complete."""
         self._rafts: dict[MemberId, Raft] = {}
         self._levels: dict[MemberId, int] = {}
         """Highest feature level that each member's last started release supports."""
@@ -179,11 +181,13 @@ class Invariants:
             self._silent.add(server.member)
         self._before_loss.setdefault(server.member, self._durable[server.member].copy())
         self._damaged.add(server.member)
+        self._restoring.discard(server.member)
 
     def on_disk(self, server: Server, model: Durable | None = None) -> None:
         """Reset the model of a server that has a new, empty disk, or one with the content of `model`."""
         member = server.member
         self._damaged.discard(member)  # the damage was on the old disk
+        self._restoring.discard(member)
         if member in self.lost:
             self._before_loss.setdefault(member, self._durable[member])
         else:
@@ -223,6 +227,10 @@ class Invariants:
         member, found = server.member, store.stored
         self.boots[member] += 1
         self._aware.discard(member)
+        if member in self._restoring and found.integrity is Integrity.INTACT:
+            self._forget_loss(member)
+            self.lost.discard(member)
+        self._restoring.discard(member)
         self._levels[member] = server.feature_level
         known = self._durable[member]
         if member in self._damaged:
@@ -347,6 +355,8 @@ class Invariants:
         durable = self._durable[server.member]
         for persist in persists:
             durable.begin(persist)
+            if persist.integrity is Integrity.INTACT:
+                self._restoring.add(server.member)
             for batch in persist.batches:
                 if batch.first > self.frontier:
                     self.breaks.on_batch(Step.PROPOSED, batch)
@@ -366,6 +376,7 @@ class Invariants:
         """Forget which data a member has lost, because the member has restored that data, or was removed."""
         self._before_loss.pop(member, None)
         self._silent.discard(member)
+        self._restoring.discard(member)
 
     def _has_all_again(self, member: MemberId) -> bool:
         """Return whether a member that lost entries has received them from a leader that had not noticed the loss."""
