@@ -54,6 +54,13 @@ async def connected() -> AsyncIterator[tuple[Cluster, Client]]:
         yield cluster, client
 
 
+async def write_until(client: Client, zxid: int) -> None:
+    """Bring the cluster to a zxid, however many the client's pings have used."""
+    stat = await client.put("/other", b"")
+    for _ in range(zxid - stat.mzxid):
+        await client.put("/other", b"")
+
+
 async def test_lock_that_the_old_cluster_has_granted_is_requested_again(autojump_clock: MockClock) -> None:
     async with connected() as (cluster, client):
         with cluster.losing_data_after_grant(client):
@@ -86,10 +93,11 @@ async def test_item_of_the_old_cluster_is_neither_processed_nor_given_back(autoj
 
 async def test_leader_watch_follows_a_leader_with_a_reused_token(autojump_clock: MockClock) -> None:
     async with connected() as (cluster, client), client.election("/leader").watch_leader() as leaders:
-        await client.create("/other")  # takes a zxid, as the first ping in the new cluster does
+        await write_until(client, zxid=20)
         old = await client.election("/leader").acquire()
         await leaders.next()
         await cluster.lose_data()
+        await write_until(client, zxid=20)
         new = await client.election("/leader").acquire()
         assert new.token == old.token
 
