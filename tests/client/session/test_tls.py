@@ -1,6 +1,7 @@
 """Tests of the client with TLS, on trio, on asyncio and in threads: client identity and server verification."""
 
 import ssl
+import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -16,6 +17,7 @@ from coord_protocol.address import Address
 from coord_protocol.errors import NoAuth, OperationTimeout
 from tests.certificates import Authority, tls_options
 from tests.servers import coord_command, serving
+from tests.waiting import WAIT_TIMEOUT
 
 pytestmark = pytest.mark.e2e
 
@@ -109,13 +111,15 @@ def test_measurement_of_the_distance_causes_no_warning_at_a_secure_server(
     async def connect_without_data() -> None:
         await close_now(await dial_tcp(address))
 
-    with (
-        serving(coord_command(str(address), tmp_path, *options), str(address), tmp_path),
-        in_threads.connect(str(address), tls=context) as client,
-    ):
-        earlier_lines = log.read_text()
-        for backend in "trio", "asyncio":
-            anyio.run(connect_without_data, backend=backend)
-        client.create("/after")
+    command = coord_command(str(address), tmp_path, *options)
+    with log.open("wb") as output, subprocess.Popen(command, stdout=output, stderr=output) as server:
+        try:
+            with in_threads.connect(str(address), tls=context, connect_timeout=WAIT_TIMEOUT) as client:
+                earlier_lines = log.read_text()
+                for backend in "trio", "asyncio":
+                    anyio.run(connect_without_data, backend=backend)
+                client.create("/after")
+        finally:
+            server.terminate()  # unlike a kill, this lets the server write its last lines
 
     assert "WARNING" not in log.read_text().removeprefix(earlier_lines)
