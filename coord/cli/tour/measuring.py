@@ -161,13 +161,22 @@ class Tour:
 
     async def _isolate(self, clients: Mapping[int, Client]) -> float:
         """Cut off the members of these clients. Return the seconds until all clients continue in read-only mode."""
+
+        async def read_until_read_only(client: Client) -> None:
+            # The pause is measured for a client with calls. An idle client waits longer for its server's quorum.
+            while not client.is_read_only:
+                with suppress(CoordError):
+                    await client.exists("/")
+                await trio.sleep(PAUSE)
+
         begin = trio.current_time()
         for member in clients:
             self._cluster.network.isolate(member)
 
         with trio.move_on_after(CONNECT_TIMEOUT):
-            while not all(client.is_read_only for client in clients.values()):
-                await trio.sleep(PAUSE)
+            async with trio.open_nursery() as nursery:
+                for client in clients.values():
+                    nursery.start_soon(read_until_read_only, client)
         return trio.current_time() - begin
 
     async def _load(self, choice: Choice, member: int, client: Client, result: ChoiceResult) -> None:
