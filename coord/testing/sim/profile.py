@@ -64,7 +64,8 @@ class ClusterProfile:
     """Maximum size of the entries in one append."""
 
     appends_in_flight: int = 64
-    """Maximum number of appends that the leader has sent to a follower, and that are not acknowledged."""
+    """Maximum number of appends that the leader has sent to a follower, and that are not acknowledged. It is lower than
+    in production, so that a short run with a stalled disk reaches it."""
 
     inflight_bytes: int = 8 << 20
     """Maximum size of the entries that the leader has sent to a follower, and that are not acknowledged."""

@@ -9,6 +9,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from random import Random
 
+from coord.core.raft.config import Config as RaftConfig
+from coord.core.raft.types import MemberId
 from coord.server.configuration.settings import Settings
 from coord.server.storage.records import SECTOR_BYTES
 from coord.testing.sim.network.links import NetworkProfile
@@ -399,6 +401,7 @@ def draw_undisturbed(seed: int, duration: float, rng: Random) -> Profile:
     a server. The programs of the recipes are left out, because they break their own connections.
     """
     timing = Settings().timing
+    raft = RaftConfig(member=MemberId(1), voters=(), incarnation=0)
     names = rng.sample(("queue", "pair", "watch", "ephemeral", "probe", "policies", "elements"), 3)
     return Profile(
         seed=seed,
@@ -409,6 +412,7 @@ def draw_undisturbed(seed: int, duration: float, rng: Random) -> Profile:
         hardware=Hardware(disk=rng.choice((0.0002, 0.001, 0.01))),
         heartbeat=timing.heartbeat,
         election_timeout=timing.election,
+        appends_in_flight=raft.max_inflight_appends,
         tick=timing.tick,
         session_timeout=(timing.min_session, timing.min_session),
         workloads=("register", *names) * 2,
