@@ -1,6 +1,7 @@
 """What may begin during a graceful shutdown, how its waits end, and what it logs. All signals are real."""
 
 import asyncio
+import os
 import random
 import signal
 import threading
@@ -373,6 +374,26 @@ def test_shutdown_of_a_busy_service_cuts_no_transfer(seed: int, coord_address: s
 @pytest.mark.e2e
 def test_ctrl_c_ends_a_sleeping_leader_at_once(coord_address: str) -> None:
     with sync.connect(coord_address) as client, sync.stop_on_signals(client), client.election("/leader"):
+        signalled_at = time.monotonic()
+        signal.raise_signal(signal.SIGINT)
+        time.sleep(WAIT_TIMEOUT)
+
+    assert time.monotonic() - signalled_at < 3
+
+
+@pytest.mark.e2e
+def test_block_ends_soon_if_its_sleep_has_missed_the_interruption(
+    coord_address: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A signal that arrives just before the system call has the same effect as a signal to another thread."""
+
+    def signal_own_thread_once(pid: int, number: int) -> None:
+        patch.undo()
+        time.sleep(0.1)  # the main thread begins to sleep
+        signal.raise_signal(number)
+
+    with sync.connect(coord_address) as client, monkeypatch.context() as patch, sync.stop_on_signals(client):
+        patch.setattr(os, "kill", signal_own_thread_once)
         signalled_at = time.monotonic()
         signal.raise_signal(signal.SIGINT)
         time.sleep(WAIT_TIMEOUT)

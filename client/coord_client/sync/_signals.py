@@ -5,11 +5,16 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from enum import Enum, auto
 from functools import partial
+from typing import Final
+
+import anyio
 
 from coord_client._runtime.platform import signal_main_thread
 from coord_client._signals import Shutdown, handling_signals
 from coord_client.sync._facade import ClientFacade, unwrap_facades
 from coord_client.sync._portal import current_caller
+
+REPEAT_AFTER: Final = 0.2  # seconds; enough for a preempted main thread to enter its system call
 
 
 @contextmanager
@@ -42,6 +47,14 @@ def stop_on_signals(client: ClientFacade, *others: ClientFacade) -> Iterator[Non
         nonlocal interruption
         interruption = _Interruption.PENDING
         signal_main_thread(signal.SIGTERM)
+        portal.loop.spawn(repeat_missed_signal)
+
+    async def repeat_missed_signal() -> None:
+        # If a signal arrives just before a blocking system call, Python runs the handler only after that call. This
+        # is not rare here, because the loop gets the GIL exactly when the main thread is about to block.
+        await anyio.sleep(REPEAT_AFTER)
+        if interruption is _Interruption.PENDING and shutdown.block.is_open:
+            signal_main_thread(signal.SIGTERM)
 
     def on_signal(number: signal.Signals) -> None:
         nonlocal interruption
