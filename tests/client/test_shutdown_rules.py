@@ -18,6 +18,7 @@ import pytest
 
 from coord_client import Client, ClientClosed, Grant, LockLost, WaitTimeout, connect, stop_on_signals, sync
 from coord_client.recipes._common.contender import OwnContender
+from coord_client.sync._signals import REPEAT_AFTER
 from tests.client.backends import backend_of, on_asyncio, on_both_backends
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of
@@ -387,18 +388,36 @@ def test_block_ends_soon_if_its_sleep_has_missed_the_interruption(
 ) -> None:
     """A signal that arrives just before the system call has the same effect as a signal to another thread."""
 
-    def signal_own_thread_once(pid: int, number: int) -> None:
+    def signal_loop_thread_once(pid: int, number: int) -> None:
         patch.undo()
         time.sleep(0.1)  # the main thread begins to sleep
         signal.raise_signal(number)
 
     with sync.connect(coord_address) as client, monkeypatch.context() as patch, sync.stop_on_signals(client):
-        patch.setattr(os, "kill", signal_own_thread_once)
+        patch.setattr(os, "kill", signal_loop_thread_once)
         signalled_at = time.monotonic()
         signal.raise_signal(signal.SIGINT)
         time.sleep(WAIT_TIMEOUT)
 
     assert time.monotonic() - signalled_at < 3
+
+
+@pytest.mark.e2e
+def test_interruption_does_not_reenter_a_slow_handler_of_the_application(coord_address: str) -> None:
+    def flush_and_pass_on(number: int, frame: object) -> None:
+        steps.append("flushing")
+        time.sleep(3 * REPEAT_AFTER)
+        steps.append("flushed")
+        coord_handler(number, frame)
+
+    steps = list[str]()
+    with sync.connect(coord_address) as client, sync.stop_on_signals(client):
+        coord_handler: Any = signal.signal(signal.SIGTERM, flush_and_pass_on)
+        signal.raise_signal(signal.SIGINT)
+        for _ in range(3000):  # a single sleep could miss the signal
+            time.sleep(0.01)
+
+    assert steps == ["flushing", "flushed"]
 
 
 @pytest.mark.e2e

@@ -10,7 +10,7 @@ from typing import Final
 import anyio
 
 from coord_client._runtime.platform import signal_main_thread
-from coord_client._signals import Shutdown, handling_signals
+from coord_client._signals import Shutdown, handling_signals, has_own_handler
 from coord_client.sync._facade import ClientFacade, unwrap_facades
 from coord_client.sync._portal import current_caller
 
@@ -50,10 +50,11 @@ def stop_on_signals(client: ClientFacade, *others: ClientFacade) -> Iterator[Non
         portal.loop.spawn(repeat_missed_signal)
 
     async def repeat_missed_signal() -> None:
-        # If a signal arrives just before a blocking system call, Python runs the handler only after that call. This
-        # is not rare here, because the loop gets the GIL exactly when the main thread is about to block.
+        # If a signal arrives just before a blocking system call, Python runs the handler only after that call. The
+        # main thread releases the GIL at just that moment, which lets the loop run.
         await anyio.sleep(REPEAT_AFTER)
-        if interruption is _Interruption.PENDING and shutdown.block.is_open:
+        # Our handler ignores a surplus SIGTERM. A handler of the application may still be busy with the first one.
+        if interruption is _Interruption.PENDING and has_own_handler(signal.SIGTERM) and shutdown.block.is_open:
             signal_main_thread(signal.SIGTERM)
 
     def on_signal(number: signal.Signals) -> None:
