@@ -421,6 +421,27 @@ def test_interruption_does_not_reenter_a_slow_handler_of_the_application(coord_a
 
 
 @pytest.mark.e2e
+def test_interruption_after_the_end_of_the_block_does_not_hide_its_error(
+    coord_address: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def signal_late(pid: int, number: int) -> None:
+        interrupting.set()
+        time.sleep(0.5)  # the block ends, and its thread waits for the loop
+        signal.raise_signal(number)
+
+    def fail_during_shutdown(client: sync.Client) -> None:
+        with monkeypatch.context() as patch, sync.stop_on_signals(client):
+            patch.setattr(os, "kill", signal_late)
+            signal.raise_signal(signal.SIGTERM)
+            assert interrupting.wait(WAIT_TIMEOUT)
+            raise ValueError("the export has failed")
+
+    interrupting = threading.Event()
+    with sync.connect(coord_address) as client, pytest.raises(ValueError, match="export"):
+        fail_during_shutdown(client)
+
+
+@pytest.mark.e2e
 def test_main_thread_begins_no_block_that_would_be_cut(coord_address: str) -> None:
     def lead(leadership: sync.Leadership) -> None:
         signal.raise_signal(signal.SIGTERM)

@@ -42,6 +42,7 @@ def stop_on_signals(client: ClientFacade, *others: ClientFacade) -> Iterator[Non
         raise TypeError("this stop_on_signals needs a client for threads; in async code, import it from coord_client")
     portal, async_clients = unwrap_facades(client, *others)
     interruption = _Interruption.NOT_REQUESTED
+    has_left_block = False  # the main thread knows this earlier than the loop
 
     def interrupt_main_thread() -> None:
         nonlocal interruption
@@ -59,7 +60,7 @@ def stop_on_signals(client: ClientFacade, *others: ClientFacade) -> Iterator[Non
 
     def on_signal(number: signal.Signals) -> None:
         nonlocal interruption
-        if interruption is _Interruption.PENDING:  # `interrupt_main_thread` has sent a signal to end the block
+        if interruption is _Interruption.PENDING and not has_left_block:  # the signal of `interrupt_main_thread`
             interruption = _Interruption.RAISED
             raise SystemExit
         portal.post(partial(shutdown.on_signal, number))
@@ -70,6 +71,7 @@ def stop_on_signals(client: ClientFacade, *others: ClientFacade) -> Iterator[Non
             try:
                 yield
             finally:
+                has_left_block = True
                 if portal.is_usable:
                     portal.call(shutdown.close)  # the handlers must stay until the loop can no longer send a signal
     except SystemExit as error:
