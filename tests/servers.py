@@ -11,7 +11,7 @@ import pytest
 from coord.admin.four_letter_words import ask
 from coord_protocol.address import Address
 from tests.java import SHORT_LIVED
-from tests.requirements import ZOOKEEPER_JAR
+from tests.requirements import JARS, ZOOKEEPER_JAR
 from tests.waiting import wait_until
 
 SERVER_KINDS = ["coord", pytest.param("zookeeper", marks=pytest.mark.needs("zookeeper"))]
@@ -45,10 +45,15 @@ def zookeeper_command(
     }
     configuration = directory / "zoo.cfg"
     configuration.write_text("".join(f"{key}={value}\n" for key, value in lines.items()))
+    return ["java", *SHORT_LIVED, "-Xmx512m", *options, *zookeeper_arguments(configuration, jars)]
+
+
+def zookeeper_arguments(configuration: Path, jars: str = ZOOKEEPER_JAR) -> list[str]:
+    """Return the last arguments of a `java` command that runs a ZooKeeper server, which logs its errors to stderr."""
+    logger = JARS / "slf4j-simple.jar"  # without a logger, a ZooKeeper that cannot start exits without a reason
     return [
-        *("java", *SHORT_LIVED, "-Xmx512m"),
-        *(f"-Dzookeeper.log.dir={directory}", "-Dzookeeper.root.logger=WARN,CONSOLE", *options),
-        *("-cp", f"/etc/zookeeper/conf:{jars}"),
+        "-Dorg.slf4j.simpleLogger.defaultLogLevel=error",
+        *("-cp", f"{logger}:{jars}"),
         *("org.apache.zookeeper.server.quorum.QuorumPeerMain", str(configuration)),
     ]
 

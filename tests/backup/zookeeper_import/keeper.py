@@ -15,8 +15,7 @@ from kazoo.security import OPEN_ACL_UNSAFE, make_digest_acl
 
 from coord.testing.local.ports import LOOPBACK, free_ports
 from tests.java import SHORT_LIVED
-from tests.requirements import ZOOKEEPER_JAR
-from tests.servers import serving
+from tests.servers import serving, zookeeper_arguments
 
 JVM_TIMEOUT = 60.0  # seconds; a JVM on a busy machine
 
@@ -78,10 +77,9 @@ def zookeeper(
     configuration = directory / "zoo.cfg"
     configuration.write_text("".join(f"{key}={value}\n" for key, value in lines.items()))
     command = [
-        *("java", "-Xmx256m", *SHORT_LIVED, f"-Dzookeeper.log.dir={directory}"),
+        *("java", "-Xmx256m", *SHORT_LIVED),
         *(f"-D{key}={value}" for key, value in (PROPERTIES | dict(properties or {})).items()),
-        *("-cp", f"/etc/zookeeper/conf:{ZOOKEEPER_JAR}"),
-        *("org.apache.zookeeper.server.quorum.QuorumPeerMain", str(configuration)),
+        *zookeeper_arguments(configuration),
     ]
     address = f"{LOOPBACK}:{port}"
     with serving(command, address, directory) as process:

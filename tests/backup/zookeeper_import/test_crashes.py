@@ -30,24 +30,30 @@ def test_import_after_kill_under_load_equals_zookeepers_tree(tmp_path: Path, see
 
 
 @pytest.mark.parametrize(
-    ("base", "last"),
+    ("base", "last", "error"),
     [
         # ZOOKEEPER-2623, fixed in 3.8.5 and 3.9.3: a client sent a check outside of a multi.
-        (snapshot().finished(), entry(4, CHECK, text("/a") + struct.pack(">i", 0))),
+        (snapshot().finished(), entry(4, CHECK, text("/a") + struct.pack(">i", 0)), "Unsupported Txn"),
         # ZOOKEEPER-4846, fixed in 3.8.5 and 3.9.4: a znode in the snapshot uses an ACL that was created after its
         # start.
-        (snapshot().znode("/a", acl=7, zxid=3).finished(), entry(4, SET_DATA, set_data("/a", b"", 1))),
+        (
+            snapshot().znode("/a", acl=7, zxid=3).finished(),
+            entry(4, SET_DATA, set_data("/a", b"", 1)),
+            "Failed to fetch acls",
+        ),
     ],
     ids=["check", "ACL"],
 )
-def test_files_that_stop_zookeeper_from_starting_are_imported(tmp_path: Path, base: bytes, last: bytes) -> None:
+def test_files_that_stop_zookeeper_from_starting_are_imported(
+    tmp_path: Path, base: bytes, last: bytes, error: str
+) -> None:
     made = entry(3, CREATE, create("/a", b"", 1, entries=BOB))
     (tmp_path / "version-2").mkdir()
     (tmp_path / "version-2" / "snapshot.2").write_bytes(base)
     (tmp_path / "version-2" / "log.3").write_bytes(log_file(made, last))
 
-    with pytest.raises(AssertionError, match="SLF4J"), zookeeper(tmp_path):
-        pass  # it ended, and logged only this
+    with pytest.raises(AssertionError, match=error), zookeeper(tmp_path):
+        pass
     found = ServerFiles(tmp_path, None).read()
 
     assert (found.zxid, found.tree.znodes["/a"].acl) == (4, tuple(BOB))
