@@ -58,6 +58,17 @@ def zookeeper_arguments(configuration: Path, jars: str = ZOOKEEPER_JAR) -> list[
     ]
 
 
+def delete_empty_zookeeper_logs(directory: Path) -> None:
+    """Repair the data directory of a killed ZooKeeper, so that it can restart.
+
+    A kill between the creation of a transaction log and the write of its header leaves an empty file, with which
+    ZooKeeper 3.8.0 does not start (ZOOKEEPER-2332).
+    """
+    for log in directory.glob("version-2/log.*"):
+        if log.stat().st_size == 0:
+            log.unlink()
+
+
 @contextmanager
 def serving(command: Sequence[str], address: str, directory: Path) -> Iterator["subprocess.Popen[bytes]"]:
     """Run a server process for the duration of the scope. Waits until it answers `srvr` as a single server."""

@@ -67,7 +67,7 @@ class Kind(Protocol):
         ...
 
     def command(self, layout: Layout, number: int) -> list[str]:
-        """The command that starts the server. Writes the configuration files that it needs to its directory."""
+        """The command that starts the server. Prepares the files that it needs in its directory."""
         ...
 
     def is_leading(self, address: Address) -> bool:

@@ -20,6 +20,7 @@ from coord_protocol.address import Address
 from tests.bench.ensembles import Layout
 from tests.bench.machine import environment_with_bytecode, require
 from tests.requirements import ZOOKEEPER_JAR
+from tests.servers import delete_empty_zookeeper_logs
 
 PROBE_TIMEOUT = 1.0  # seconds
 
@@ -94,6 +95,7 @@ class ZooKeeper:
 
     def command(self, layout: Layout, number: int) -> list[str]:
         directory = layout.of(number)
+        delete_empty_zookeeper_logs(directory)
         settings = {
             "tickTime": "2000",
             "initLimit": "10",

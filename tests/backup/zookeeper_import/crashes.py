@@ -83,7 +83,7 @@ def crash(directory: Path, seed: int) -> Round:
             address, seconds = Address.parse(keeper.address), random.uniform(0.3, 2.0)
             hold_acls(address)
             storm([address], seed * 10 + life).run(0.0, seconds, actions=[(seconds, keeper.process.kill)])
-    return _look_at(left, directory, form)
+    return compare_trees(left, directory, form)
 
 
 def crash_ensemble(directory: Path, seed: int) -> Round:
@@ -106,7 +106,7 @@ def crash_ensemble(directory: Path, seed: int) -> Round:
         for number in range(SIZE):
             ensemble.wait(number)
             shutil.copytree(ensemble.layout.of(number), directory / str(number) / "zookeeper")
-    rounds = [_look_at(directory / str(n) / "zookeeper", directory / str(n), {}) for n in range(SIZE)]
+    rounds = [compare_trees(directory / str(n) / "zookeeper", directory / str(n), {}) for n in range(SIZE)]
     return Round(
         sum(one.znodes for one in rounds),
         sum(one.snapshots for one in rounds),
@@ -127,8 +127,11 @@ class Member(ZooKeeper):
         return [java, *(f"-D{key}={value}" for key, value in (PROPERTIES | UNDER_LOAD).items()), *rest]
 
 
-def _look_at(left: Path, directory: Path, form: dict[str, str]) -> Round:
-    """Compare the trees. `left`: directory of a killed server."""
+def compare_trees(left: Path, directory: Path, form: dict[str, str]) -> Round:
+    """Compare the restarted ZooKeeper's tree with the imported tree.
+
+    `left`: directory of a killed server; `directory`: for the import's files; `form`: the server's entry of `FORMS`.
+    """
     copy = directory / "copy"  # a copy, because ZooKeeper changes its files when it restarts
     shutil.copytree(left, copy)
     theirs = _found_at_zookeeper(left, form)

@@ -15,7 +15,7 @@ from kazoo.security import OPEN_ACL_UNSAFE, make_digest_acl
 
 from coord.testing.local.ports import LOOPBACK, free_ports
 from tests.java import SHORT_LIVED
-from tests.servers import serving, zookeeper_arguments
+from tests.servers import delete_empty_zookeeper_logs, serving, zookeeper_arguments
 
 JVM_TIMEOUT = 60.0  # seconds; a JVM on a busy machine
 
@@ -70,8 +70,12 @@ class Keeper:
 def zookeeper(
     directory: Path, properties: Mapping[str, str] | None = None, settings: Mapping[str, str] | None = None
 ) -> Iterator[Keeper]:
-    """Run a server with its data in `directory`. It is killed at the end. `settings`: for its zoo.cfg."""
+    """Run a server with its data in `directory`. It is killed at the end. `settings`: for its zoo.cfg.
+
+    Empty transaction logs that an earlier kill left in `directory` are deleted first.
+    """
     directory.mkdir(exist_ok=True)
+    delete_empty_zookeeper_logs(directory)
     (port,) = free_ports(1)
     lines = SETTINGS | dict(settings or {}) | {"dataDir": str(directory), "clientPort": str(port)}
     configuration = directory / "zoo.cfg"

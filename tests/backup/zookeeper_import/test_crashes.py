@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from coord.backup.zookeeper_import.files import ServerFiles
-from tests.backup.zookeeper_import.crashes import crash
-from tests.backup.zookeeper_import.keeper import zookeeper
+from tests.backup.zookeeper_import.crashes import compare_trees, crash
+from tests.backup.zookeeper_import.keeper import client_of, zookeeper
 from tests.backup.zookeeper_import.writing import SnapshotFile, create, entry, log_file, set_data, text
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("zookeeper")]
@@ -27,6 +27,20 @@ def test_import_after_kill_under_load_equals_zookeepers_tree(tmp_path: Path, see
     assert done.differences == ()
     assert done.znodes > 50
     assert done.snapshots > 1
+
+
+def test_import_equals_zookeepers_tree_when_the_kill_left_an_empty_log(tmp_path: Path) -> None:
+    left = tmp_path / "zookeeper"
+    with zookeeper(left) as keeper, client_of(keeper.address) as client:
+        client.create("/a", b"written")
+    next_zxid = ServerFiles(left, None).read().zxid + 1
+    empty_log = f"version-2/log.{next_zxid:x}"
+    (left / empty_log).touch()
+
+    done = compare_trees(left, tmp_path, form={})
+
+    assert done.differences == ()
+    assert (tmp_path / "copy" / empty_log).exists(), "the import gets the files as the kill left them"
 
 
 @pytest.mark.parametrize(
