@@ -20,7 +20,7 @@ from coord_protocol.address import Address
 from tests.bench.ensembles import Layout
 from tests.bench.machine import environment_with_bytecode, require
 from tests.requirements import ZOOKEEPER_JAR
-from tests.servers import delete_empty_zookeeper_logs
+from tests.servers import delete_empty_zookeeper_logs, zookeeper_arguments
 
 PROBE_TIMEOUT = 1.0  # seconds
 
@@ -65,7 +65,7 @@ def find_zookeeper_release() -> ZooKeeperRelease:
     """Return the release whose jars are in the directory `$BENCH_ZK_JARS`, or else Debian's release."""
     directory = os.environ.get("BENCH_ZK_JARS")
     if not directory:
-        return ZooKeeperRelease("3.8", f"/etc/zookeeper/conf:{ZOOKEEPER_JAR}")
+        return ZooKeeperRelease("3.8", ZOOKEEPER_JAR)
 
     prefixes = ("zookeeper-", "slf4j-api-", "metrics-core-", "snappy-java-")
     jars = sorted(jar for jar in Path(directory).glob("*.jar") if jar.name.startswith(prefixes))
@@ -115,12 +115,7 @@ class ZooKeeper:
         configuration = directory / "zoo.cfg"
         configuration.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
         (directory / "myid").write_text(f"{number + 1}\n")
-        return [
-            *("java", f"-Xmx{self._heap}", f"-Dzookeeper.log.dir={directory}"),
-            "-Dzookeeper.root.logger=WARN,CONSOLE",
-            *("-cp", ZOOKEEPER_RELEASE.classpath),
-            *("org.apache.zookeeper.server.quorum.QuorumPeerMain", str(configuration)),
-        ]
+        return ["java", f"-Xmx{self._heap}", *zookeeper_arguments(configuration, ZOOKEEPER_RELEASE.classpath)]
 
     def is_leading(self, address: Address) -> bool:
         return "Mode: leader" in ask(str(address), "srvr")

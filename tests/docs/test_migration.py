@@ -22,7 +22,7 @@ from tests.backup.zookeeper_import.keeper import JVM_TIMEOUT, PROPERTIES, client
 from tests.cli.commands import Shell
 from tests.docs.reader import ROOT, blocks, in_background, run_script, shell_blocks, shell_environment
 from tests.java import SHORT_LIVED
-from tests.requirements import ZOOKEEPER_JAR
+from tests.servers import zookeeper_arguments
 from tests.waiting import wait_until
 
 pytestmark = [
@@ -55,8 +55,8 @@ def zookeeper_at(network: str, number: int, machine: Path) -> Iterator[None]:
     (machine / "zoo.cfg").write_text("\n".join(lines))
     properties = PROPERTIES | {"zookeeper.snapCount": "2000"}  # new snapshots and logs while the import prepares
     command = ["java", "-Xmx128m", *SHORT_LIVED, *(f"-D{key}={value}" for key, value in properties.items())]
-    command += ["-cp", ZOOKEEPER_JAR, "org.apache.zookeeper.server.quorum.QuorumPeerMain", str(machine / "zoo.cfg")]
-    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
+    command += zookeeper_arguments(machine / "zoo.cfg")
+    with subprocess.Popen(command) as process:
         (machine / "pid").write_text(str(process.pid))
         threading.Thread(target=process.wait).start()  # otherwise the stopped server would remain as a zombie
         try:
