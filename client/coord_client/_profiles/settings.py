@@ -24,6 +24,8 @@ if TYPE_CHECKING:
 DEFAULT_SERVERS: Final = "127.0.0.1:2181"
 LOCAL_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
 OPTIONS: Final = (*KEYS, "profile")
+VARIABLES: Final = {name: f"COORD_{name.upper()}" for name in OPTIONS}
+"""Environment variable of each option."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,17 +117,17 @@ def _build_child_environment(
     environment = {}
     if "profile" in explicit:  # the child must ignore the same variables as this process
         for name in OPTIONS:
-            if name not in explicit and _variable_name(name) in os.environ:
-                environment[_variable_name(name)] = ""
+            if name not in explicit and VARIABLES[name] in os.environ:
+                environment[VARIABLES[name]] = ""
 
     for name, value in values.items():
         if name in ("auth", "default_acl"):  # an ACL entry with the scheme `auth` needs the credentials
             continue
-        environment[_variable_name(name)] = os.path.abspath(value) if name in TLS_FILE_KEYS else value
+        environment[VARIABLES[name]] = os.path.abspath(value) if name in TLS_FILE_KEYS else value
 
     # The child gets our servers, so it must not inherit credentials that are meant for other servers.
     for name in foreign_sources:
-        environment[_variable_name(name)] = ""
+        environment[VARIABLES[name]] = ""
     return environment
 
 
@@ -139,7 +141,7 @@ def _read_auth(name: str | None, servers: str | None) -> tuple[tuple[str, str], 
 
 def _read_variable(name: str) -> Any:
     """Return the parsed value of an option's variable; None if the variable is empty or not set."""
-    variable = _variable_name(name)
+    variable = VARIABLES[name]
     text = os.environ.get(variable)
     if not text:
         return None
@@ -156,7 +158,7 @@ def _find_foreign_sources(
     particular servers ("") may be sent to any server.
     """
     # A profile that the caller names turns the variables off.
-    variable_servers = "" if "profile" in explicit else os.environ.get(_variable_name("servers"), "")
+    variable_servers = "" if "profile" in explicit else os.environ.get(VARIABLES["servers"], "")
     profile_servers = profile.get("servers", "")
 
     meant_for = {"auth": variable_servers or profile_servers}
@@ -168,10 +170,6 @@ def _find_foreign_sources(
         else:  # the profile is [default]
             meant_for["profile"] = DEFAULT_SERVERS
     return {source: meant for source, meant in meant_for.items() if _has_other_servers(servers, meant)}
-
-
-def _variable_name(name: str) -> str:
-    return f"COORD_{name.upper()}"
 
 
 def _has_other_servers(servers: str | None, meant: str | None) -> bool:

@@ -149,3 +149,87 @@ def test_plugin_imports_nothing_for_other_tests(pytester: pytest.Pytester) -> No
     )
 
     run(pytester, "-p", "no:trio", "-p", "no:anyio").assert_outcomes(passed=1)
+
+
+@pytest.mark.e2e
+def test_fixtures_keep_a_program_away_from_the_cluster_of_its_environment(
+    pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, coord_address: str
+) -> None:
+    profile = pytester.makefile(".toml", real=f'[default]\nservers = "{coord_address}"')
+    monkeypatch.setenv("COORD_PROFILE", str(profile))
+    monkeypatch.setenv("COORD_SERVERS", coord_address)
+    monkeypatch.setenv("COORD_TLS_CA", "missing.pem")
+    monkeypatch.setenv("COORD_DEFAULT_ACL", "world:anyone:r")
+    pytester.makepyfile(
+        """
+        import os, subprocess, sys
+        import pytest
+        from coord_client.sync import connect
+
+        SHELL = {name: value for name, value in os.environ.items() if name.startswith("COORD_")}
+
+        @pytest.fixture(scope="module", autouse=True)
+        def real():
+            with connect(SHELL["COORD_SERVERS"]) as client:
+                yield client
+                assert not client.exists("/redirected")
+
+        def reaches(hosts):
+            with connect() as program, connect(hosts) as observer:
+                program.put("/redirected", b"")
+                program.put("/redirected", b"again")  # the variable's ACL would refuse this
+                return observer.exists("/redirected") is not None
+
+        def test_server(coord_server):
+            assert reaches(coord_server.address)
+
+        def test_command(coord_server):
+            subprocess.run([sys.executable, "-m", "coord", "put", "/redirected", "data"], check=True)
+            with connect(coord_server.address) as observer:
+                assert observer.exists("/redirected")
+
+        def test_later_fixture_wins(coord_server, coord_cluster):
+            assert reaches(coord_cluster.servers)
+
+        def test_undo(monkeypatch, coord_server):
+            monkeypatch.undo()
+            assert reaches(coord_server.address)
+
+        def test_profile_as_argument(coord_server, real):
+            with connect(profile=SHELL["COORD_PROFILE"]) as client:
+                assert real.exists(client.create("/argument-", sequence=True, ephemeral=True))
+
+        def test_own_variables(monkeypatch, coord_server, real):
+            monkeypatch.delenv("COORD_SERVERS")
+            monkeypatch.setenv("COORD_PROFILE", SHELL["COORD_PROFILE"])
+            with connect() as client:
+                assert real.exists(client.create("/variable-", sequence=True, ephemeral=True))
+
+        def test_nothing_has_leaked():
+            assert {name: value for name, value in os.environ.items() if name.startswith("COORD_")} == SHELL
+        """
+    )
+
+    run(pytester).assert_outcomes(passed=7)
+
+
+def test_default_profile_applies_to_the_fixture_only_if_it_has_no_servers(pytester: pytest.Pytester) -> None:
+    pytester.makepyfile(
+        """
+        import pytest
+        from coord_client.sync import connect
+
+        def test_profile(coord_server, tmp_path, monkeypatch):
+            monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+            profile = '[default]\\ntls_ca = "missing.pem"\\n'
+
+            (tmp_path / "coord.toml").write_text(profile)
+            with pytest.raises(ValueError, match="missing.pem"):
+                connect()
+
+            (tmp_path / "coord.toml").write_text(profile + 'servers = "production"')
+            connect().close()
+        """
+    )
+
+    run(pytester).assert_outcomes(passed=1)
