@@ -4,6 +4,7 @@ import asyncio
 import selectors
 from collections.abc import Awaitable, Callable
 from functools import partial, wraps
+from inspect import Parameter, Signature, signature
 
 import anyio
 import pytest
@@ -70,15 +71,16 @@ def on_asyncio(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
 
 
 def on_both_backends(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
-    """Create two tests from an async function: one with trio's `MockClock`, one with a `JumpingLoop`."""
+    """Like `on_asyncio`, but create two tests: one with trio's `MockClock`, one with a `JumpingLoop`."""
 
-    @pytest.mark.parametrize("backend", ["trio", "asyncio"])
-    def run(backend: str) -> None:
+    @wraps(test)
+    def run(backend: str, **arguments: object) -> None:
         if backend == "trio":  # older releases of anyio do not pass options to trio
-            trio.run(test, clock=trio.testing.MockClock(autojump_threshold=0))
+            trio.run(partial(test, **arguments), clock=trio.testing.MockClock(autojump_threshold=0))
         else:
-            anyio.run(test, backend=backend, backend_options={"loop_factory": JumpingLoop})
+            anyio.run(partial(test, **arguments), backend=backend, backend_options={"loop_factory": JumpingLoop})
 
-    run.__name__ = getattr(test, "__name__", "")
-    run.__doc__ = test.__doc__
-    return run
+    # pytest finds the fixtures and the parameters in the signature.
+    parameters = [*signature(test).parameters.values(), Parameter("backend", Parameter.KEYWORD_ONLY)]
+    run.__signature__ = Signature(parameters)  # type: ignore[attr-defined]
+    return pytest.mark.parametrize("backend", ["trio", "asyncio"])(run)

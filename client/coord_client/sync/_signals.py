@@ -9,6 +9,7 @@ from typing import Final
 
 import anyio
 
+from coord_client._grants.blocks import current_blocks, report_interruption
 from coord_client._runtime.platform import signal_main_thread
 from coord_client._signals import Shutdown, handling_signals, has_own_handler
 from coord_client.sync._facade import ClientFacade, unwrap_facades
@@ -77,6 +78,8 @@ def stop_on_signals(client: ClientFacade, *others: ClientFacade) -> Iterator[Non
     except SystemExit as error:
         if interruption is _Interruption.NOT_REQUESTED or error.code is not None:
             raise  # the application's own exit
+        if portal.is_usable:
+            portal.call(report_interruption, error, current_blocks())  # the blocks around this one never see the error
 
 
 class _Interruption(Enum):
