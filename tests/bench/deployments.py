@@ -20,6 +20,7 @@ from typing import Final
 import click
 
 from coord.cli.bench.load import LoadError
+from coord_client._session.options import DEFAULT_SESSION_TIMEOUT
 from coord_client.sync import Client, connect
 from tests.bench.compare import machine, publish, tell
 from tests.bench.deployment_records import JOB, LEADER, PARTITION, Record, gaps, read, violations
@@ -73,7 +74,8 @@ def main(*, rounds: int, place: str, data: Path | None) -> None:
     rows = [Row(figure, {NAME: round(outcome.milliseconds[key], 3)}, None) for key, figure in FIGURES.items()]
     command = f"python -m tests.bench.deployments --rounds {rounds} --place {place}"
     verdict = "No job or record was repeated or lost, and no worker saw an error or printed a warning."
-    publish(Report(command, [outcome.counts, verdict, f"{machine()}."], [NAME], rows), data)
+    sessions = f"The session timeout is {DEFAULT_SESSION_TIMEOUT:g} s, the default."
+    publish(Report(command, [outcome.counts, verdict, sessions, f"{machine()}."], [NAME], rows), data)
 
 
 def deploy(

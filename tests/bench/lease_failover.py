@@ -19,6 +19,7 @@ from tests.bench.ensembles import Ensemble
 from tests.bench.kinds import Coord, Etcd
 from tests.bench.recorded.report import Figure, Report
 
+SESSION_TIMEOUT: Final = 10.0  # seconds
 KILL_AFTER: Final = 2 / 3  # share of the TTL
 POLL_INTERVAL: Final = 0.05  # seconds
 SPARE_TIME: Final = 20.0  # seconds for a request or an election
@@ -78,7 +79,7 @@ def _measure_lifetime(ensemble: Ensemble, ttl: int, *, kills_leader: bool) -> fl
 @contextmanager
 def _leased_key_in_coord(server: Address, ttl: int) -> Iterator[Callable[[], bool]]:
     """Create a key with a lease. Yield a function that returns whether the key still exists."""
-    with connect(str(server)) as client:
+    with connect(str(server), session_timeout=SESSION_TIMEOUT) as client:
         lease = client.lock("/lock").lease("benchmark")
         lease.acquire(ttl)
         lease.create("/key")

@@ -22,6 +22,7 @@ from tests.bench.recorded.report import Figure, Report, Row
 SYNCS: Final = (1.2, 2.0, 4.0)  # seconds
 SECONDS: Final = 30.0
 HOLDERS: Final = 6
+SESSION_TIMEOUT: Final = 10.0  # seconds; about eight times the shortest sync
 MARGIN: Final = 0.5  # seconds before its session's deadline at which a lock with default settings is lost
 DELAY_FILE: Final = "delay"
 
@@ -73,7 +74,8 @@ def main(*, data: Path | None) -> None:
         locks = {name: outcome.locks * 100 / HOLDERS for name, outcome in found.items()}
         rows.append(Row(Figure(f"fsync of {sync:g} s: writes per minute"), writes, None))
         rows.append(Row(Figure(f"fsync of {sync:g} s: percentage of locks kept"), locks, None))
-    method = f"All three disks are slow for {SECONDS:g} s. One writer and {HOLDERS} holders have default settings."
+    clients = f"One writer and {HOLDERS} holders have a session timeout of {SESSION_TIMEOUT:g} s."
+    method = f"All three disks are slow for {SECONDS:g} s. {clients}"
     names = [kind.name for kind in kinds]
     publish(Report("python -m tests.bench.slow_disks", [method, f"{machine()}."], names, rows), data)
 
@@ -93,7 +95,7 @@ async def _use(servers: str, delay_file: Path, sync: float, seconds: float) -> O
 
     async def hold(number: int, task_status: trio.TaskStatus[None]) -> None:
         """Keep a session for as long as it would keep a lock. `client.lock` itself does not work on ZooKeeper."""
-        async with connect(servers) as client:
+        async with connect(servers, session_timeout=SESSION_TIMEOUT) as client:
             session, first = client.session, client.session_id
             holders.add(number)
             task_status.started()
@@ -103,7 +105,7 @@ async def _use(servers: str, delay_file: Path, sync: float, seconds: float) -> O
 
     async def write(task_status: trio.TaskStatus[None]) -> None:
         nonlocal writes
-        async with connect(servers) as client:
+        async with connect(servers, session_timeout=SESSION_TIMEOUT) as client:
             await client.create("/value")
             task_status.started()
             while True:

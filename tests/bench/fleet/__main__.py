@@ -16,6 +16,7 @@ import click
 
 from coord.server.configuration.settings import TlsSettings
 from coord.server.security.certificates import create_context
+from coord_client._session.options import DEFAULT_SESSION_TIMEOUT
 from tests.bench.compare import machine, publish, tell
 from tests.bench.ensembles import SIZE, Ensemble
 from tests.bench.fleet import handshakes
@@ -78,12 +79,12 @@ def isolate_leader(ensemble: PartitionableEnsemble) -> None:
 
 # The value is the event, and the session timeout in seconds. Without an event, the fleet's start is measured.
 SCENARIOS: Final[dict[str, tuple[Callable[[PartitionableEnsemble], None] | None, float]]] = {
-    "start": (None, 10),
-    "kill": (kill_leader, 10),
-    "rolling restart": (restart_in_turn, 10),
-    "isolation": (isolate_leader, 10),
-    "cut": (cut_all_links, 10),
-    "outage": (lose_quorum, 10),
+    "start": (None, DEFAULT_SESSION_TIMEOUT),
+    "kill": (kill_leader, DEFAULT_SESSION_TIMEOUT),
+    "rolling restart": (restart_in_turn, DEFAULT_SESSION_TIMEOUT),
+    "isolation": (isolate_leader, DEFAULT_SESSION_TIMEOUT),
+    "cut": (cut_all_links, DEFAULT_SESSION_TIMEOUT),
+    "outage": (lose_quorum, DEFAULT_SESSION_TIMEOUT),
     "outage, 30 s sessions": (lose_quorum, 30),
 }
 
@@ -117,6 +118,7 @@ def main(*, clients: int, handshake_ms: float, rounds: int, data: Path | None, s
     command = f"python -m tests.bench.fleet --clients {clients} --handshake-ms {handshake_ms:g} --rounds {rounds}"
     conditions = [
         f"Worst of {rounds} runs. Added to each handshake: {handshake_ms:g} ms of sleep instead of the cryptography.",
+        f"The session timeout is {DEFAULT_SESSION_TIMEOUT:g} s, the default, unless the column names another.",
         f"A real handshake with mutual TLS takes {real_cost * 1000:.1f} ms of CPU time with {ssl.OPENSSL_VERSION}.",
         f"{machine()}.",
     ]
