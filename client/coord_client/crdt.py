@@ -157,6 +157,9 @@ class CrdtCounter:
         self._server_path = server_path
         self._acl = acl
 
+    def __repr__(self) -> str:
+        return f"<CRDT counter at {self._session.chroot.to_client(self._server_path)}>"
+
     async def add(self, amount: int = 1) -> int:
         """Add to the counter.
 
@@ -191,6 +194,9 @@ class CrdtMaxRegister:
         self._session = session
         self._server_path = server_path
         self._acl = acl
+
+    def __repr__(self) -> str:
+        return f"<CRDT max-register at {self._session.chroot.to_client(self._server_path)}>"
 
     async def write(self, number: int) -> int:
         """Raise the value to `number`, unless it is already higher. Returns the resulting value on this server."""
@@ -227,6 +233,9 @@ class CrdtRegister:
         self._session = session
         self._server_path = server_path
         self._acl = acl
+
+    def __repr__(self) -> str:
+        return f"<CRDT register at {self._session.chroot.to_client(self._server_path)}>"
 
     async def read(self) -> Texts:
         """Return the current texts. There are none if no client has written to the register."""
@@ -272,6 +281,9 @@ class CrdtSet:
         self._server_path = server_path
         self._acl = acl
 
+    def __repr__(self) -> str:
+        return f"<CRDT set at {self._session.chroot.to_client(self._server_path)}>"
+
     async def add(self, element: str) -> None:
         """Add `element`, which must be a valid znode name. Adding is idempotent."""
         path = self._build_element_path(element)
@@ -313,6 +325,9 @@ class Crdts:
         self._session = session
         self._acl = acl
         self._additions = Additions(session)
+
+    def __repr__(self) -> str:
+        return f"<CRDTs of the client {self._session.options.name!r}>"
 
     def counter(self, path: str) -> CrdtCounter:
         """Return the counter at `path`, in a subtree with `kind=crdt type=counter`.

@@ -62,6 +62,9 @@ class FileFence:
     def __init__(self, path: str | os.PathLike[str]) -> None:
         self.path = os.fspath(path)
 
+    def __repr__(self) -> str:
+        return f"<fence in the file {self.path}>"
+
     @contextmanager
     def admit(self, token: int) -> Iterator[None]:
         """Run a `with` block, unless a newer lock holder has already used the resource.

@@ -89,11 +89,15 @@ class Reads:
             raise ValueError(f"max_age must be a number of seconds, not {max_age!r}")
 
         self._session = session
+        self._consistency = consistency
         if consistency == "leader":
             session.needs_leader = True
         check = _CHECKS.get(consistency, ConsistencyCheck.ANY)
         max_age_ms = _ANY_AGE if max_age is None else round(max_age * 1000)
         self._check_body = FreshnessRequest(check, max_age_ms).encode()
+
+    def __repr__(self) -> str:
+        return f"<reads with the consistency {self._consistency!r}>"
 
     async def get(self, path: str) -> Answer[Znode]:
         """Read the znode `path`.

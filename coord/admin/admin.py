@@ -66,6 +66,9 @@ class Admin:
         self.history: ClusterHistory = ClusterHistory(HistoryReader(client))
         """Queries about past changes, holders and values: `await admin.history.holders("/locks/report")`."""
 
+    def __repr__(self) -> str:
+        return f"<admin through {self._client!r}>"
+
     async def status(self) -> ServerStatus:
         """Return the status of the connected server, including its view of the cluster."""
         return await read_status(self._session)

@@ -70,6 +70,11 @@ def needs_credentials(page: str, example: Example) -> bool:
     return page == CLIENT_GUIDE and "\nclient = connect(" in example.text
 
 
+def needs_opentelemetry(example: Example) -> bool:
+    """Whether the example needs a package that no page installs. `test_lock_patterns.py` runs it."""
+    return "from opentelemetry" in example.text
+
+
 def is_excerpt(example: Example) -> bool:
     """Whether the example is copied from a program in examples/frameworks. `tests/e2e` runs these programs."""
     programs = (ROOT / "examples/frameworks").glob("*.py")

@@ -34,6 +34,7 @@ from tests.docs.reader import (
     is_excerpt,
     mask_varying_values,
     needs_credentials,
+    needs_opentelemetry,
     run,
     run_script,
 )
@@ -173,7 +174,7 @@ def test_examples_run_twice(page: str, server: str, install: Callable[[str], Env
         for command in (commands[0], commands[-1])
         for example in examples_in(page)
         if example.language in RUNNERS and not is_endless(page, example) and not needs_credentials(page, example)
-        if not is_excerpt(example)
+        if not is_excerpt(example) and not needs_opentelemetry(example)
         for complaint in RUNNERS[example.language](
             example.text, scene_of(page, example.text), install(command) | {"COORD_SERVERS": server}, tmp_path
         )

@@ -210,6 +210,9 @@ class ChangeStream(Stream[ChangeSet]):
         self._require_answer = session.require_answer
         self._reader = reader
 
+    def __repr__(self) -> str:
+        return f"<stream of the changes of {self.path}>"
+
     @property
     def position(self) -> int:
         """Token for resuming this watch: pass it to `Client.watch` as `after`.

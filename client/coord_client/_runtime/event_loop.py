@@ -159,6 +159,9 @@ class Mailbox(Stream[T]):
         self._is_closed = False
         self._loop = OwnLoop()
 
+    def __repr__(self) -> str:
+        return f"<stream, {len(self._items)} unread>"
+
     def put(self, item: T) -> bool:
         """Add an item. Return False, without adding it, if the mailbox is full or closed."""
         if self._is_closed or len(self._items) >= self.size:

@@ -81,10 +81,23 @@ class Watch:
     `Client.watch`.
     """
 
-    __slots__ = ("_callbacks", "_disarm", "_event", "_failure", "_fired", "_is_cancelled", "_loop", "_require_answer")
+    __slots__ = (
+        "_callbacks",
+        "_disarm",
+        "_event",
+        "_failure",
+        "_fired",
+        "_is_cancelled",
+        "_loop",
+        "_path",
+        "_require_answer",
+    )
 
-    def __init__(self, require_answer: RequireAnswer | None = None, loop: OwnLoop | None = None) -> None:
+    def __init__(
+        self, path: str = "", require_answer: RequireAnswer | None = None, loop: OwnLoop | None = None
+    ) -> None:
         """The client's own watches need no arguments: their waits have no timeout, and run in the client's loop."""
+        self._path = path
         self._require_answer = require_answer
         self._loop = loop
         self._fired: Event | None = None
@@ -95,6 +108,11 @@ class Watch:
         self._disarm: Callable[[Watch], None] | None = None
         """Function that removes this object from `Watches`; None until the object is registered."""
         self._is_cancelled = False
+
+    def __repr__(self) -> str:
+        if self.has_fired:
+            return f"<watch on {self._path}, fired>"
+        return f"<watch on {self._path}>"
 
     async def wait(self, timeout: float | None = None) -> WatchEvent:
         """Wait until the znode changes.

@@ -149,6 +149,9 @@ class _Leaders(Stream[Contender | None]):
         self._latest: Contender | EllipsisType | None = ...
         """The leader that was read last, which may be None; `...` before the first value."""
 
+    def __repr__(self) -> str:
+        return f"<stream of the leaders of {self._path}>"
+
     def close(self) -> None:
         self._has_scope_ended = True
 

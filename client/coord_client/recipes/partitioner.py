@@ -101,6 +101,9 @@ class Partitioner(Generic[Id]):
         self._lists_path = join(path, "lists")
         self._assignment_path = join(path, "assignment")
 
+    def __repr__(self) -> str:
+        return f"<partitioner at {self.path}: {len(self._partitions)} partitions>"
+
     @takes_work
     async def run(self, work: Callable[[Partition[Id]], Awaitable[object]]) -> NoReturn:
         """Join the group, and call a function for each partition that this worker gets, until this call is interrupted.

@@ -39,6 +39,9 @@ class ClusterHistory:
         self._reader = reader
         self._client = reader.client
 
+    def __repr__(self) -> str:
+        return f"<history through {self._client!r}>"
+
     async def changes(
         self,
         path: str,

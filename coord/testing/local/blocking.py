@@ -77,6 +77,9 @@ class Cluster:
         self.members: Final[Sequence[int]] = cluster.members
         """Ids of the members."""
 
+    def __repr__(self) -> str:
+        return f"<cluster at {self.servers}>"
+
     def address(self, member: int) -> str:
         """Return the address at which `member` serves clients, as `host:port`."""
         return self._cluster.address(member)

@@ -67,6 +67,9 @@ class EmbeddedServer:
 
         self._ended = ended
 
+    def __repr__(self) -> str:
+        return f"<embedded server at {self.address}>"
+
     def check(self) -> None:
         """Check that the server has not stopped unexpectedly.
 

@@ -99,6 +99,9 @@ class SimulatedWorld:
         """Machine of each client, both by the client's name and by its object."""
         cluster.start()
 
+    def __repr__(self) -> str:
+        return f"<simulated world of seed {self.seed}>"
+
     @property
     def leader(self) -> int | None:
         """Number of the leading server; None during an election."""
