@@ -10,14 +10,12 @@ import pytest
 import trio
 
 from coord.admin import Admin
+from coord.cli.demo.jobs import Jobs
 from coord.cli.demo.worker_pool import (
-    JOBS,
     LEADER,
     RESULTS,
     SESSION_TIMEOUT,
     WorkerPool,
-    add_jobs,
-    find_faulty_jobs,
     find_worker_program,
     is_late_write_refused,
     open_pool,
@@ -40,10 +38,10 @@ class PoolWithProducer:
     def __init__(self, pool: WorkerPool, client: Client) -> None:
         self.pool = pool
         self.client = client
-        self.jobs: list[str] = []
+        self.jobs = Jobs(client)
 
     async def put_jobs(self) -> None:
-        self.jobs += await add_jobs(self.client, JOB_COUNT)
+        await self.jobs.add(JOB_COUNT)
 
     async def all_ready(self) -> None:
         with trio.fail_after(TEST_TIMEOUT):
@@ -62,7 +60,7 @@ class PoolWithProducer:
 
     async def all_done_once(self) -> None:
         with trio.fail_after(TEST_TIMEOUT):
-            assert await find_faulty_jobs(self.client, self.jobs) == []
+            await self.jobs.check()
         assert len(await self.client.get_children(RESULTS)) == JOB_COUNT
 
 
@@ -167,8 +165,8 @@ async def test_jobs_that_compute_for_longer_than_a_session_get_one_result_each(
     async def count_repeats(fault: signal.Signals) -> int:
         """Signal one of three busy workers, check the results, and return the number of repeated jobs."""
         await scene.all_ready()
-        jobs = [f"{fault.name}-{number}" for number in range(len(NAMES))]
-        await scene.client.queue(JOBS).put_all(map(str.encode, jobs))
+        await scene.jobs.add(len(NAMES))
+        jobs = scene.jobs.added[-len(NAMES) :]
         await until(lambda: all(pool.begun[job] for job in jobs))
 
         if fault is signal.SIGTERM:
@@ -182,7 +180,7 @@ async def test_jobs_that_compute_for_longer_than_a_session_get_one_result_each(
             await pool.processes["w1"].wait()
             await pool.start("w1")
 
-        assert await find_faulty_jobs(scene.client, jobs) == []
+        await scene.jobs.check()
         return sum(pool.begun[job] - 1 for job in jobs)
 
     async with pool_at_work(tmp_path) as scene:

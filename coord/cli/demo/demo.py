@@ -2,11 +2,11 @@
 
 import shlex
 import sys
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
-from signal import SIGCONT, SIGKILL, SIGSTOP, Signals
-from typing import Final
+from typing import Final, NamedTuple
 
 import click
 import trio
@@ -14,19 +14,20 @@ import trio
 from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
 from coord.cli.common.signals import cancelled_by_signals
 from coord.cli.demo.directory import temporary_directory
-from coord.cli.demo.display import open_display
+from coord.cli.demo.display import Display
+from coord.cli.demo.jobs import Jobs
 from coord.cli.demo.lease_expiry import show_lease_expiry
+from coord.cli.demo.narrator import Narrator, Outcome
+from coord.cli.demo.panels import render_panels
 from coord.cli.demo.tour import tour
 from coord.cli.demo.watchdog import STEP_TIMEOUT, require_progress
 from coord.cli.demo.worker_pool import (
-    JOBS,
     LEADER,
     RESULTS,
     SESSION_TIMEOUT,
     WorkerEnded,
     WorkerPool,
-    add_jobs,
-    find_faulty_jobs,
+    WorkerState,
     is_late_write_refused,
     open_pool,
 )
@@ -35,10 +36,13 @@ from coord.testing.local.ports import NoFreePorts
 from coord_client import Client, Contender, connect
 from coord_protocol.errors import ConnectionLost
 
-JOB_COUNT: Final = 150
-JOBS_BETWEEN_STEPS: Final = 4  # jobs that the workers do before the next failure
 WORKERS: Final = ("w1", "w2", "w3", "w4")
+JOBS_WITHOUT_SERVER: Final = 20  # jobs that the workers finish before the killed server returns
 POLL_INTERVAL: Final = 0.01  # seconds between two checks of the workers' reports
+ADVICE: Final = [
+    "Next, build such a pool yourself in 15 minutes: coord/docs/tutorial.md",
+    "Or watch a network partition: run the same command with `tour` at its end.",
+]
 
 
 @click.group(commands=[tour], invoke_without_command=True)
@@ -47,10 +51,10 @@ def demo(context: click.Context) -> None:
     """Watch a cluster and a pool of workers survive a deployment and the failure of their leaders.
 
     Starts three servers and four workers (examples/worker_pool.py) on this machine, and restarts them one at a time.
-    Then it kills and suspends the leaders, lets a lease expire, and counts the finished jobs. The demo takes about a
-    minute.
+    Then it kills and freezes the leaders in the middle of their work, lets a lease expire, and counts the finished
+    jobs. The demo takes about a minute.
 
-    In a terminal, the live holders panel of `coord top` appears below the steps. Piped output is plain text.
+    In a terminal, the servers, the workers and the jobs are shown live below the steps. Piped output is plain text.
 
     Exits with 1 if any job was not done exactly once, if another check fails, or if the demo makes no progress.
     """
@@ -64,168 +68,206 @@ def demo(context: click.Context) -> None:
 
 
 async def _run(directory: Path) -> None:
+    display = Display()
+    narrator = Narrator(display.print_line)
     async with cancelled_by_signals():
-        click.echo("three servers start")
+        narrator.begin_scene("A cluster starts", "Three servers store a queue of jobs, and four workers do these jobs.")
         async with (
             running(directory, timeout=STEP_TIMEOUT) as cluster,
             # From here on, a signal must not cancel the network between the servers: closing a session needs a quorum.
             cancelled_by_signals(),
             connect(cluster.servers, name="demo", session_timeout=STEP_TIMEOUT) as client,
             open_pool(cluster.servers) as pool,
-            open_display(cluster.servers) as print_line,
             trio.open_nursery() as nursery,
         ):
-            script = Demo(cluster, client, pool, print_line)
-            nursery.start_soon(require_progress, lambda: script.steps + pool.done)
-            await script.play()
+            nursery.start_soon(require_progress, lambda: narrator.steps)
+            jobs = Jobs(client)
+            async with display.showing(cluster.servers, partial(render_panels, pool=pool, jobs=jobs)):
+                outcomes = await Demo(cluster, client, pool, jobs, narrator).play()
+
+            total = len(jobs.added)
+            narrator.summarize(outcomes, f"{total} jobs, {total} results: each was done exactly once.", ADVICE)
             nursery.cancel_scope.cancel()
+
+
+class Takeover(NamedTuple):
+    """The recovery from a fault of the pool's leader."""
+
+    old_leader: Contender
+    seconds: float
+    """Time from the fault until another worker leads."""
+    job: str
+    """The job that the old leader had begun."""
+    finisher: str
+    """The worker that has written the result of that job."""
 
 
 class Demo:
     """The script of the demo. `client` is connected to all servers."""
 
-    def __init__(
-        self, cluster: LocalCluster, client: Client, pool: WorkerPool, print_line: Callable[[str], None]
-    ) -> None:
-        self.steps = 0
-        """Number of steps printed so far."""
+    def __init__(self, cluster: LocalCluster, client: Client, pool: WorkerPool, jobs: Jobs, narrator: Narrator) -> None:
         self._cluster = cluster
         self._client = client
         self._pool = pool
-        self._print_line = print_line
-        self._started_at = trio.current_time()
+        self._jobs = jobs
+        self._narrator = narrator
 
-    async def play(self) -> None:
-        """Run the demo, and print each step. Raises `Failure` if any job was not done exactly once."""
-        jobs = await self._start_pool()
-        await self._deploy()
+    async def play(self) -> list[Outcome]:
+        """Play all scenes. Raises `Failure` if any job was not done exactly once, or if another check fails."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._jobs.supply_and_check)
+            await self._start_pool()
+            outcomes = [
+                await self._deploy(),
+                await self._kill_leading_worker(),
+                await self._freeze_leading_worker(),
+                await self._kill_leading_server(),
+            ]
+            self._jobs.needs_more = False
+            outcomes.append(await show_lease_expiry(self._client, self._narrator))
+        return outcomes
 
-        await self._let_workers_work()
-        await self._kill_leading_worker()
+    # The scenes.
 
-        await self._let_workers_work()
-        await self._suspend_leading_worker()
-
-        await self._let_workers_work()
-        await self._kill_leading_server()
-
-        await show_lease_expiry(self._client, self._print)
-
-        faulty_jobs = await find_faulty_jobs(self._client, jobs)
-        if faulty_jobs:
-            raise Failure(f"jobs that were not done exactly once: {', '.join(faulty_jobs)}", ExitCode.NO)
-        self._print_line(f"{len(jobs)} jobs, {len(jobs)} results, none twice: each was done exactly once.")
-
-    async def _start_pool(self) -> list[str]:
-        """Add the jobs, start the workers, and wait until one of them leads. Return the names of the jobs."""
-        pool = self._pool
-        leading_member = await self._cluster.leader()
-        self._print(f"member {leading_member} leads the cluster")
+    async def _start_pool(self) -> None:
+        pool, narrator = self._pool, self._narrator
+        narrator.tell(f"server {await self._cluster.leader()} leads the cluster")
         # After `uv run coord demo`, another terminal has no `coord` on its PATH.
         top_command = shlex.join([sys.executable, "-m", "coord", "top", "--servers", self._cluster.servers])
-        self._print(f"to see more, run in another terminal: {top_command}")
-
-        jobs = await add_jobs(self._client, JOB_COUNT)
-        self._print(f"{len(jobs)} jobs for {len(WORKERS)} workers, which elect a leader")
+        narrator.tell(f"to see more, run in another terminal: {top_command}")
 
         for name in WORKERS:
             await pool.start(name)
-        await _wait_until(lambda: pool.token > 0 and len(pool.started) == len(WORKERS))
-        self._print(f"{pool.leader} leads the pool, with token {pool.token}")
-        return jobs
+        await _wait_until(lambda: pool.token > 0 and all(worker.job for worker in pool.workers.values()))
+        narrator.tell(f"{pool.leader} leads the pool, with token {pool.token}; each later leader gets a higher one")
 
-    async def _deploy(self) -> None:
-        """Restart all workers and servers one at a time, and print how many jobs began twice."""
-        self._print("a deployment restarts all workers and all servers in turn, with SIGTERM")
+    async def _deploy(self) -> Outcome:
+        """Restart all workers and servers one at a time, and count the jobs that began twice."""
+        pool, narrator = self._pool, self._narrator
+        narrator.begin_scene(
+            "A deployment", "Each worker and each server is restarted in turn, while the work goes on."
+        )
         leaderless_seconds = [await self._restart_worker(name) for name in WORKERS]
         for member in self._cluster.members:
+            await self._wait_for_work_in_progress()
             await self._cluster.stop(member)
             await self._cluster.start(member)
-            self._print(f"member {member} is restarted")
+            narrator.tell(f"server {member} is restarted")
 
-        begun = self._pool.begun
-        repeated_jobs = [job for job, count in begun.items() if count > 1]
-        self._print(
-            f"deployed: {len(begun)} jobs began, {len(repeated_jobs) or 'none'} twice; "
-            f"leaderless for at most {max(leaderless_seconds):.2f} s"
-        )
+        repeated_jobs = [job for job, count in pool.begun.items() if count > 1]
+        checked = f"{len(pool.begun)} jobs began, {len(repeated_jobs) or 'none'} twice"
+        narrator.tell_recovery(f"{checked}; leaderless for at most {max(leaderless_seconds):.2f} s")
         if repeated_jobs:
-            self._print(f"on a busy machine, a worker can lose its session of {SESSION_TIMEOUT:g} s, and its job")
+            narrator.tell(f"on a busy machine, a worker can lose its session of {SESSION_TIMEOUT:g} s, and its job")
+        return Outcome("all processes restarted", max(leaderless_seconds), checked)
+
+    async def _kill_leading_worker(self) -> Outcome:
+        self._narrator.begin_scene(
+            "A worker crashes", "When the dead leader's lease runs out, others take over its role and its job."
+        )
+        takeover = await self._interrupt_leader("kill -9", self._pool.kill, self._start_worker_again)
+        return Outcome("leading worker killed", takeover.seconds, f"{takeover.finisher} finished {takeover.job}")
+
+    async def _freeze_leading_worker(self) -> Outcome:
+        self._narrator.begin_scene(
+            "A worker freezes", "The leader hangs and is replaced, so it must not write when it wakes up."
+        )
+        takeover = await self._interrupt_leader("kill -STOP", self._pool.freeze, self._resume_worker)
+
+        old_token = takeover.old_leader.token
+        if not await is_late_write_refused(self._client, takeover.old_leader):
+            raise Failure(f"a late write with token {old_token} was accepted", ExitCode.NO)
+        self._narrator.tell_recovery(f"a late write with the old token {old_token} was refused")
+        checked = f"{takeover.finisher} finished {takeover.job}; late write refused"
+        return Outcome("leading worker frozen", takeover.seconds, checked)
+
+    async def _kill_leading_server(self) -> Outcome:
+        """Kill the cluster's leader, measure how long writes fail, and start it again when it has fallen behind."""
+        cluster, narrator = self._cluster, self._narrator
+        narrator.begin_scene(
+            "A server crashes", "Two of three servers are enough, and the third catches up afterwards."
+        )
+        old_leader = await cluster.leader()
+        await self._wait_for_work_in_progress()
+        narrator.tell_failure(f"kill -9 server {old_leader}, which leads the cluster")
+        failed_at = trio.current_time()
+        await cluster.kill(old_leader)
+
+        await self._write_until_accepted()
+        seconds = trio.current_time() - failed_at
+        narrator.tell_recovery(f"the cluster accepts writes, {seconds:.2f} s after the failure")
+        narrator.tell(f"server {await cluster.leader()} leads the cluster")
+
+        goal = self._pool.done + JOBS_WITHOUT_SERVER
+        await _wait_until(lambda: self._pool.done >= goal)
+        checked = f"{JOBS_WITHOUT_SERVER} jobs were done without it"
+        narrator.tell(f"server {old_leader} falls behind: {checked}")
+
+        await cluster.start(old_leader)  # it waits for a new session, which the server grants only when it is current
+        narrator.tell_recovery(f"server {old_leader} is back, and has caught up")
+        return Outcome("leading server killed", seconds, checked)
+
+    # Their steps.
 
     async def _restart_worker(self, name: str) -> float:
-        """Restart a worker. Return the seconds from the signal until another worker leads; 0 if it did not lead."""
+        """Restart a busy worker. Return the seconds from the signal until another one leads; 0 if it did not lead."""
         pool = self._pool
+        await _wait_until(lambda: pool.workers[name].is_busy)
         old_token = pool.token
         stopped_at = trio.current_time()
         pool.stop(name)
 
         leaderless_seconds = 0.0
         if name == pool.leader:
-            await _wait_until(lambda: pool.token > old_token)
+            await self._wait_for_next_leader(old_token)
             leaderless_seconds = trio.current_time() - stopped_at
-            self._print(f"{pool.leader} leads the pool, {leaderless_seconds:.2f} s after the signal to {name}")
+            self._narrator.tell(f"{pool.leader} leads the pool, {leaderless_seconds:.2f} s after SIGTERM to {name}")
 
         await pool.processes[name].wait()
         await pool.start(name)
-        await _wait_until(lambda: name in pool.started)
-        self._print(f"{name} is restarted")
+        await _wait_until(lambda: pool.workers[name].state is WorkerState.RUNNING)
+        self._narrator.tell(f"{name} is restarted")
         return leaderless_seconds
 
-    async def _kill_leading_worker(self) -> None:
-        """Kill the pool's leader, and restart it after another worker has taken over."""
-        name = await self._signal_leading_worker("kill -9", SIGKILL)
-        await self._pool.start(name)
-        self._print(f"{name} is started again")
+    async def _interrupt_leader(
+        self, shell_command: str, harm: Callable[[str], None], heal: Callable[[str], Awaitable[None]]
+    ) -> Takeover:
+        """Harm the pool's leader in the middle of a job, and heal it when other workers have taken over.
 
-    async def _suspend_leading_worker(self) -> None:
-        """Suspend the pool's leader until another worker leads, and check that the old leader can no longer write."""
-        old_leader = await self._wait_for_reported_leader()
-        name = await self._signal_leading_worker("kill -STOP", SIGSTOP)
-        self._pool.processes[name].send_signal(SIGCONT)
-        self._print(f"kill -CONT {name}, which stops leading and joins the pool again")
-
-        if not await is_late_write_refused(self._client, old_leader):
-            raise Failure(f"a late write with token {old_leader.token} was accepted", ExitCode.NO)
-        self._print(f"a late write with the old token {old_leader.token} was refused")
-
-    async def _wait_for_reported_leader(self) -> Contender:
-        """Wait until the servers and the workers' reports name the same leader of the pool, and return that leader."""
-        while True:
-            leader = await self._client.election(LEADER).leader()
-            if leader is not None and leader.token == self._pool.token:
-                return leader
-            await trio.sleep(POLL_INTERVAL)
-
-    async def _signal_leading_worker(self, shell_command: str, signal: Signals) -> str:
-        """Send a signal to the pool's leader, wait until another worker leads, and return the old leader's name.
-
-        `shell_command` stands for the signal in the output.
+        The worker may finish its job just before the fault. The fault is then repeated with the next leader.
         """
-        pool = self._pool
-        old_leader = pool.leader
-        old_token = pool.token
-        self._print(f"{shell_command} {old_leader}, which leads the pool; its session ends after {SESSION_TIMEOUT:g} s")
+        pool, narrator = self._pool, self._narrator
+        while True:
+            leader = await self._wait_until_leader_begins_job()
+            narrator.tell_failure(
+                f"{shell_command} {leader.name}, which leads the pool, with a lease of {SESSION_TIMEOUT:g} s"
+            )
+            failed_at = trio.current_time()
+            harm(leader.name)
 
-        failed_at = trio.current_time()
-        pool.processes[old_leader].send_signal(signal)
-        await _wait_until(lambda: pool.token > old_token)
-        self._print_failover(f"{pool.leader} leads the pool, with token {pool.token}", failed_at)
-        return old_leader
+            await self._wait_for_next_leader(leader.token)
+            seconds = trio.current_time() - failed_at
+            narrator.tell_recovery(
+                f"{pool.leader} leads the pool, with token {pool.token}, {seconds:.2f} s after the failure"
+            )
 
-    async def _kill_leading_server(self) -> None:
-        """Kill the cluster's leader, print how long writes fail, and restart the killed member."""
-        old_leader = await self._cluster.leader()
-        self._print(f"kill -9 member {old_leader}, which leads the cluster")
-        failed_at = trio.current_time()
-        await self._cluster.kill(old_leader)
+            job = pool.workers[leader.name].job
+            finisher = await self._wait_for_finisher(job)
+            if finisher != leader.name:
+                narrator.tell_recovery(f"{finisher} has finished {job}, which {leader.name} had begun")
+                await heal(leader.name)
+                return Takeover(leader, seconds, job, finisher)
 
-        await self._write_until_accepted()
-        self._print_failover("the cluster accepts writes", failed_at)
-        new_leader = await self._cluster.leader()
-        self._print(f"member {new_leader} leads the cluster")
+            narrator.tell(f"{leader.name} had just finished {job}, so the demo repeats this fault")
+            await heal(leader.name)
 
-        await self._cluster.start(old_leader)
-        self._print(f"member {old_leader} is back")
+    async def _start_worker_again(self, name: str) -> None:
+        await self._pool.start(name)
+        self._narrator.tell(f"{name} is started again")
+
+    async def _resume_worker(self, name: str) -> None:
+        self._pool.resume(name)
+        self._narrator.tell(f"kill -CONT {name}, which stops leading and joins the pool again")
 
     async def _write_until_accepted(self) -> None:
         while True:
@@ -233,18 +275,30 @@ class Demo:
                 await self._client.set(RESULTS, b"")
                 return
 
-    async def _let_workers_work(self) -> None:
-        """Wait until the workers have done a few more jobs, or the queue is empty."""
-        goal = self._pool.done + JOBS_BETWEEN_STEPS
-        while self._pool.done < goal and await self._client.queue(JOBS).size():
+    # Waiting for the right moment.
+
+    async def _wait_for_work_in_progress(self) -> None:
+        await _wait_until(lambda: any(worker.is_busy for worker in self._pool.workers.values()))
+
+    async def _wait_until_leader_begins_job(self) -> Contender:
+        """Return the pool's leader just after it has begun a job. The servers and its reports agree that it leads."""
+        pool = self._pool
+        earlier_jobs = set(pool.begun)
+        while True:
+            worker = pool.workers[pool.leader]
+            if worker.is_busy and worker.job not in earlier_jobs:
+                leader = await self._client.election(LEADER).leader()
+                if leader is not None and leader.token == pool.token:
+                    return leader
             await trio.sleep(POLL_INTERVAL)
 
-    def _print_failover(self, outcome: str, failed_at: float) -> None:
-        self._print(f"{outcome}, {trio.current_time() - failed_at:.2f} s after the failure")
+    async def _wait_for_next_leader(self, old_token: int) -> None:
+        await _wait_until(lambda: self._pool.token > old_token)
 
-    def _print(self, text: str) -> None:
-        self.steps += 1
-        self._print_line(f"{trio.current_time() - self._started_at:5.1f} s  {text}")
+    async def _wait_for_finisher(self, job: str) -> str:
+        """Wait until the servers have a result for `job`, and return the worker that has written it."""
+        await _wait_until(lambda: job in self._jobs.finishers)
+        return self._jobs.finishers[job][0]
 
 
 async def _wait_until(condition: Callable[[], bool]) -> None:

@@ -1,11 +1,11 @@
-"""The step of `coord demo` in which a lease expires, its key is deleted, and a waiter gets the lock."""
+"""The scene of `coord demo` in which a lease expires, its key is deleted, and a waiter gets the lock."""
 
-from collections.abc import Callable
 from typing import Final
 
 import trio
 
 from coord.cli.common.exit_codes import ExitCode, Failure
+from coord.cli.demo.narrator import Narrator, Outcome
 from coord_client import Client, LockLost
 
 LOCK: Final = "/gpu/lock"
@@ -14,12 +14,15 @@ TTL: Final = 3.0  # seconds; long enough to watch the lease run down
 WAITER_HOLD: Final = 1.0  # seconds; long enough to see the new holder in the panel
 
 
-async def show_lease_expiry(client: Client, narrate: Callable[[str], None]) -> None:
+async def show_lease_expiry(client: Client, narrator: Narrator) -> Outcome:
     """Let a lease expire. Raises `Failure` if the waiter gets the lock too early, or if the key outlives the lease."""
+    narrator.begin_scene(
+        "A lease expires", "A lock is leased for a fixed time, and frees itself when that time is over."
+    )
     leased_at = await _acquire_lease_with_key(client)
-    narrate(f"ann leases {LOCK} for {TTL:g} s, with the key {KEY}")
+    narrator.tell(f"ann leases {LOCK} for {TTL:g} s, with the key {KEY}")
 
-    narrate("bob waits for the lock, and ann does not renew the lease")
+    narrator.tell_failure("bob waits for the lock, and ann does not renew the lease")
     async with client.lock(LOCK, name="bob"):
         seconds = trio.current_time() - leased_at
         if seconds < TTL:
@@ -27,8 +30,9 @@ async def show_lease_expiry(client: Client, narrate: Callable[[str], None]) -> N
         if await client.exists(KEY):
             raise Failure(f"the key {KEY} still exists after its lease has expired", ExitCode.NO)
 
-        narrate(f"the lease expired after {seconds:.1f} s: its key is deleted, bob has the lock")
+        narrator.tell_recovery(f"the lease expired after {seconds:.1f} s: its key is deleted, bob has the lock")
         await trio.sleep(WAITER_HOLD)
+    return Outcome("lease not renewed", seconds, "its key is deleted, its lock passes on")
 
 
 async def _acquire_lease_with_key(client: Client) -> float:

@@ -4,8 +4,10 @@ import signal
 import subprocess
 import sys
 from collections import Counter, deque
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from enum import StrEnum
 from pathlib import Path
 from typing import Final
 
@@ -39,12 +41,35 @@ def find_worker_program() -> Path:
     return repository / "examples" / "worker_pool.py"
 
 
+class WorkerState(StrEnum):
+    """State of a worker's process."""
+
+    STARTING = "starting"
+    RUNNING = "running"
+    STOPPING = "stopping"
+    FROZEN = "frozen"
+    KILLED = "killed"
+
+
+@dataclass(slots=True)
+class Worker:
+    """The known facts about one process of a worker."""
+
+    state: WorkerState = WorkerState.STARTING
+    job: str = ""
+    """The latest job that the process has begun; "" before its first job."""
+    is_busy: bool = False
+    """Whether the process has not yet reported that job as done."""
+
+
 class WorkerPool:
     """The worker processes, and the state that they have reported in their output. Created by `open_pool`."""
 
     def __init__(self, servers: str, listeners: trio.Nursery) -> None:
         self.processes: dict[str, trio.Process] = {}
         """Processes by the worker's name."""
+        self.workers: dict[str, Worker] = {}
+        """States of these processes, by the worker's name."""
         self.leader = ""
         """Name of the most recently elected worker."""
         self.token = 0
@@ -53,9 +78,6 @@ class WorkerPool:
         """Number of jobs that the workers have reported as done."""
         self.begun: Counter[str] = Counter()
         """Number of times that a worker has begun each job."""
-        self.started: set[str] = set()
-        """Names of the workers that have connected, and have not been told to stop."""
-        self._stopped: set[trio.Process] = set()
         self._servers = servers
         self._listeners = listeners
 
@@ -65,35 +87,50 @@ class WorkerPool:
         command = [sys.executable, str(find_worker_program()), *options]
         process = await open_process(command, subprocess.PIPE)
         self.processes[name] = process
-        self._listeners.start_soon(self._listen, process)
+        self.workers[name] = Worker()
+        self._listeners.start_soon(self._listen, process, self.workers[name])
 
     def stop(self, name: str) -> None:
         """Send SIGTERM to a worker that has started. The worker must then exit with 0."""
-        self.started.remove(name)
-        self._stopped.add(self.processes[name])
-        self.processes[name].terminate()
+        self._signal(name, signal.SIGTERM, WorkerState.STOPPING)
 
-    async def _listen(self, process: trio.Process) -> None:
+    def kill(self, name: str) -> None:
+        self._signal(name, signal.SIGKILL, WorkerState.KILLED)
+
+    def freeze(self, name: str) -> None:
+        self._signal(name, signal.SIGSTOP, WorkerState.FROZEN)
+
+    def resume(self, name: str) -> None:
+        self._signal(name, signal.SIGCONT, WorkerState.RUNNING)
+
+    def _signal(self, name: str, number: signal.Signals, state: WorkerState) -> None:
+        self.workers[name].state = state
+        self.processes[name].send_signal(number)
+
+    async def _listen(self, process: trio.Process, worker: Worker) -> None:
         assert process.stdout is not None, "the worker was started with a pipe for its output"
         last_lines: deque[str] = deque(maxlen=LINES_KEPT)
         async for line in lines_of(process.stdout):
             last_lines.append(line)
-            self._record_report(line)
+            self._record_report(worker, line)
 
         exit_code = await process.wait()
-        expected_code = 0 if process in self._stopped else -signal.SIGKILL
+        expected_code = 0 if worker.state is WorkerState.STOPPING else -signal.SIGKILL
         if exit_code != expected_code:
             raise WorkerEnded("\n".join([f"a worker ended with {exit_code}:", *last_lines]))
 
-    def _record_report(self, line: str) -> None:
+    def _record_report(self, worker: Worker, line: str) -> None:
         """Update the pool's state from one line of a worker's output."""
         match line.split():
-            case [name, "has", "started"]:
-                self.started.add(name)
+            case [_, "has", "started"] if worker.state is WorkerState.STARTING:
+                worker.state = WorkerState.RUNNING
             case [_, "begins", job]:
                 self.begun[job] += 1
+                worker.job = job
+                worker.is_busy = True
             case [_, "done", _]:
                 self.done += 1
+                worker.is_busy = False
             case [name, "leads", "with", "token", token]:
                 self.leader = name
                 self.token = int(token)
@@ -109,26 +146,6 @@ async def open_pool(servers: str) -> AsyncIterator[WorkerPool]:
         finally:
             listeners.cancel_scope.cancel()
             await end(pool.processes.values())
-
-
-async def add_jobs(client: Client, count: int) -> list[str]:
-    """Add `count` jobs, and return their names."""
-    jobs = [f"job-{number}" for number in range(count)]
-    await client.ensure_path(RESULTS)
-    await client.queue(JOBS).put_all(map(str.encode, jobs))
-    return jobs
-
-
-async def find_faulty_jobs(client: Client, jobs: Sequence[str]) -> list[str]:
-    """Wait until no job is left, and return the names of the jobs that do not have exactly one result."""
-    while await client.queue(JOBS).size():
-        await trio.sleep(0.05)
-
-    results_per_job: Counter[bytes] = Counter()
-    for name in await client.get_children(RESULTS):
-        result = await client.get(f"{RESULTS}/{name}")
-        results_per_job[result.data] += 1
-    return [job for job in jobs if results_per_job[job.encode()] != 1]
 
 
 async def is_late_write_refused(client: Client, leader: Contender) -> bool:

@@ -30,7 +30,7 @@ from coord.cli.tui.terminal import Terminal
 
 SVG_TITLE: Final = "coord top"
 PIPE_WIDTHS: Final = (120, 240, 1920)  # cells; the first width that cuts nothing is used
-_WEB_FONTS: Final = re.compile(r"@font-face \{.*?\}", re.DOTALL)  # rich's image would load its fonts from the network
+WEB_FONTS: Final = re.compile(r"@font-face \{.*?\}", re.DOTALL)  # rich's image would load its fonts from the network
 
 
 @click.command(name="top")
@@ -152,7 +152,7 @@ def _save_image(screen: RenderableType, path: Path, width: int, height: int | No
     )
     console.print(screen)
     try:
-        path.write_text(_WEB_FONTS.sub("", console.export_svg(title=SVG_TITLE)), encoding="utf-8")
+        path.write_text(WEB_FONTS.sub("", console.export_svg(title=SVG_TITLE)), encoding="utf-8")
     except OSError as error:
         raise click.ClickException(f"{path}: {error.strerror}; give --svg a file that can be written") from error
 

@@ -1,4 +1,4 @@
-"""In a real terminal, `coord demo` shows the holders below its narration, and leaves only the narration behind."""
+"""In a real terminal, `coord demo` shows its panels below its narration, and leaves only the narration behind."""
 
 import os
 import re
@@ -20,6 +20,7 @@ DEMO = f"{sys.executable} -m coord demo"
 NARRATOR = f"{sys.executable} {narrator.__file__}"
 BOX_DRAWING = re.compile("[\u2500-\u257f]")
 ESCAPE_SEQUENCE = re.compile(r"\x1b\[[?\d;]*[a-zA-Z]")
+COLOUR = re.compile(r"\x1b\[[39][0-8][m;]")
 
 
 @pytest.fixture(autouse=True)
@@ -47,7 +48,7 @@ def cut_between(text: str, start: str, end: str) -> str:
     return rest[: rest.index(end)]
 
 
-async def test_panel_follows_the_holders_through_the_whole_demo(tmp_path: Path) -> None:
+async def test_panels_follow_the_whole_demo_in_a_small_window(tmp_path: Path) -> None:
     recording = tmp_path / "recording"  # has every frame, unlike the screens that a slow test would see
     async with terminal(80, 24) as window:
         await window.run("pipe-pane", f"cat > {recording}")
@@ -55,23 +56,42 @@ async def test_panel_follows_the_holders_through_the_whole_demo(tmp_path: Path) 
         screen = await window.until(lambda screen: bool(re.search(r"exit code \d", screen)))
 
         assert "exit code 0." in screen
+        assert cut_between(screen, "Summary", "Next, ").count("✓") == 6
         await assert_terminal_is_restored(window)
+        _, *narration = cut_between(await read_transcript(window), "1. A cluster starts", "exit code 0").splitlines()
+        assert [line for line in narration if len(line) > 80 and "coord top" not in line] == []
 
     output = ESCAPE_SEQUENCE.sub("", recording.read_text(encoding="utf-8"))
     failover = cut_between(output, "kill -9 w", "after the failure")
     killed_worker = cut_between(failover, "w", ",")
-    bar_lengths = [row.count("━") for row in re.findall(rf"/pool/leader +{killed_worker} .*", failover)]
+    rows = re.findall(rf"✗ {killed_worker} +killed .* leader, token \d+ .*", failover)
+    bar_lengths = [row.count("━") for row in rows]
     assert len(set(bar_lengths)) >= 3, failover
     assert bar_lengths[-1] < max(bar_lengths) / 2, failover
+    assert len(set(re.findall(r"w\d +working +(job-\d+)", failover))) > 3, "the other workers go on"
+    assert len(set(re.findall(r"Jobs .* (\d+) of \d+ done", failover))) > 1
 
-    next_failover = cut_between(output, "kill -STOP w", "after the failure")
-    next_leader = cut_between(next_failover, "w", ",")
-    assert re.search(rf"/pool/leader +{next_leader} ", next_failover)
+    outage = cut_between(output, "kill -9 server", "has caught up")
+    killed_server = cut_between(outage, "server", ",")
+    lags = [int(lag) for lag in re.findall(rf"✗ {killed_server} +down +log at .* (\d+) behind", outage)]
+    assert lags[-1] > lags[0]
 
-    # By now, each server has been restarted, and the leading server has been killed.
-    lease_step = cut_between(output, "bob waits", "exactly once")
-    assert re.search(r"/gpu/lock +ann ", lease_step)
-    assert re.search(r"/gpu/user +ann ", lease_step)
+    lease_scene = cut_between(output, "bob waits", "Summary")
+    assert re.search(rf"{killed_server} +follower +log at .* up to date", lease_scene)
+    assert re.search(r"/gpu/lock +held by ann +bob waits", lease_scene)
+    assert re.search(r"/gpu/user +held by ann ", lease_scene)
+
+
+@pytest.mark.parametrize(("variables", "has_colour"), [({}, True), ({"NO_COLOR": "1"}, False)])
+async def test_colours_follow_no_color(variables: dict[str, str], has_colour: bool) -> None:
+    async with terminal(80, 24, **variables) as window:
+        await window.enter(DEMO)
+        await window.until_shown("leader, token")
+        screen = await window.run("capture-pane", "-p", "-e")
+        await window.press("C-c")
+        await window.until_prompt()
+
+    assert bool(COLOUR.search(screen)) == has_colour
 
 
 @pytest.mark.parametrize("ending", ["Ctrl-C", "SIGTERM", "error"])
@@ -79,7 +99,7 @@ async def test_aborted_demo_leaves_only_its_narration(tmp_path: Path, ending: st
     mark = str(tmp_path)
     async with terminal(80, 24) as window:
         await window.enter(f"TMPDIR={tmp_path} {MARK}={mark} {DEMO}")
-        await window.until_shown("Holders", "/pool/leader", "w1 is restarted")
+        await window.until_shown("Servers", "leader, token", "w1 is restarted")
 
         if ending == "Ctrl-C":
             await window.press("C-c")
@@ -94,7 +114,7 @@ async def test_aborted_demo_leaves_only_its_narration(tmp_path: Path, ending: st
             await window.until_shown("a worker ended")
 
         await assert_terminal_is_restored(window)
-        assert "three servers start" in await read_transcript(window)
+        assert "A cluster starts" in await read_transcript(window)
         assert marked_processes(mark) == []
         assert list(tmp_path.iterdir()) == []
 
@@ -150,12 +170,12 @@ async def test_panel_is_hidden_from_ctrl_z_until_fg(coord_address: str) -> None:
 
 async def test_narration_continues_after_the_panel_fails(coord_address: str) -> None:
     program = (
-        "from coord.cli.demo import display; del display.render_holders; "
+        "from coord.cli.demo import display; del display.WRAP_OFF; "
         f"import runpy; runpy.run_path('{narrator.__file__}', run_name='__main__')"
     )
     async with terminal() as window:
         await window.enter(f'{sys.executable} -c "{program}" {coord_address}')
-        await window.until_shown("continues without the holders panel: NameError")
+        await window.until_shown("continues without its panels: NameError")
 
         os.kill(await window.program(), signal.SIGUSR1)
 

@@ -5,15 +5,13 @@ The groups share the panel's height, and each group scrolls by itself, so a larg
 
 import math
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from itertools import groupby
 from typing import Final, NamedTuple
 
 from rich.cells import cell_len
-from rich.console import Console, ConsoleOptions, RenderableType, RenderResult
-from rich.progress_bar import ProgressBar
-from rich.segment import Segment
+from rich.console import RenderableType
 
 from coord.cli.common.formatting import count
 from coord.cli.tui.data.rows import Owner, Trouble
@@ -21,6 +19,7 @@ from coord.cli.tui.data.trouble import is_running_low
 from coord.cli.tui.data.view import ClusterView
 from coord.cli.tui.listing import HolderGroup, Holding, list_holdings
 from coord.cli.tui.state import Sort, UiState
+from coord.cli.tui.widgets.bars import TIME_WIDTH, make_time_bar
 from coord.cli.tui.widgets.styles import LABEL, LEADER, LEASE, LOCK, TITLE, TROUBLE, TROUBLE_MARK, URGENT
 from coord.cli.tui.widgets.table import MEDIUM, NARROW, Column, ScrollingTable, find_window, measure_spare_width
 from coord.cli.tui.widgets.text import FRAME_HEIGHT, FRAME_WIDTH, choose_title_style, make_line, render_panel
@@ -31,7 +30,6 @@ BAR_STYLES: Final = {HolderGroup.LEADERS: LEADER, HolderGroup.LEASES: LEASE, Hol
 MIN_HEIGHT_FOR_HEADINGS: Final = 6  # lines, with the frame
 SHORT_BAR: Final = 8  # cells
 LONG_BAR: Final = 20  # cells
-TIME_WIDTH: Final = 7  # cells after the bar
 
 
 class Heading(NamedTuple):
@@ -43,29 +41,6 @@ class Heading(NamedTuple):
 
 
 Line = Heading | Holding
-
-
-@dataclass(frozen=True, slots=True)
-class TimeBar:
-    """The share of a holder's TTL that is left, followed by the remaining time."""
-
-    holder: Owner
-    style: str
-    track_style: str
-
-    def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
-        lease = self.holder.lease
-        share = min(lease.remaining_ms / max(lease.ttl_ms, 1), 1)
-        bar_width = options.max_width - TIME_WIDTH
-        half_cells = math.ceil(2 * share * bar_width)
-        cells = math.ceil(half_cells / 2)
-        if cells:
-            yield ProgressBar(2 * cells, half_cells, cells, complete_style=self.style, finished_style=self.style)
-
-        # rich's own track differs from the bar only in colour, and looks like the full part on a light background.
-        track = "." if options.ascii_only else "·"
-        yield Segment(track * (bar_width - cells), console.get_style(self.track_style))
-        yield Segment(format_remaining(self.holder).rjust(TIME_WIDTH))
 
 
 def render_holders(
@@ -213,10 +188,10 @@ def _render_bar(view: ClusterView, selected_id: str | None, line: Line) -> Rende
     if isinstance(line, Heading) or line.holder is None:
         return ""
     if line.id == selected_id:  # in a reversed row, a colour would become the background
-        return TimeBar(line.holder, "none", "none")
+        return make_time_bar(line.holder, "none", "none")
     if view.are_rows_old:
-        return TimeBar(line.holder, LABEL, LABEL)
-    return TimeBar(line.holder, _choose_style(view, line) or BAR_STYLES.get(line.group, "none"), LABEL)
+        return make_time_bar(line.holder, LABEL, LABEL)
+    return make_time_bar(line.holder, _choose_style(view, line) or BAR_STYLES.get(line.group, "none"), LABEL)
 
 
 def _format_sharing(line: Line) -> str:

@@ -15,8 +15,10 @@ LEASE: Final = "magenta"
 LOCK: Final = "green"  # only for bars
 TROUBLE: Final = "bright_red"
 URGENT: Final = "bold bright_red"
+RECOVERY: Final = "bright_blue"
 
 SELECTED_MARK: Final = "▶"
 TROUBLE_MARK: Final = "!"
 FAILURE_MARK: Final = "✗"
+RECOVERY_MARK: Final = "✓"
 LEADER_MARK: Final = "★"
