@@ -26,7 +26,10 @@ The leader declares the member intact when these conditions hold:
 
 Before it becomes intact, the member votes for the leader, so that it cannot vote for another candidate in this term.
 
-The winner of an election in which all voters took part is intact: no member has a more up-to-date log.
+A member also becomes intact by winning an election in which all voters took part, because none of them has a more
+up-to-date log. During a change of members, however, a forgotten vote may be with a candidate that is not one of these
+voters. A member that is not intact therefore becomes a candidate only when its process has run for
+`VOTE_EXPIRY_ELECTION_TIMEOUTS` election timeouts. It votes for other candidates meanwhile.
 """
 
 from dataclasses import dataclass
