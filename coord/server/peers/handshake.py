@@ -36,6 +36,11 @@ acknowledged. The other members know its directory id from the configuration, an
 commands. They refuse the member, and report the loss in their verdict, until the member knows of the loss
 (`coord.core.raft.recovery`).
 
+A member that was removed, and added again with an empty directory, catches up through old configurations in which its
+id belongs to its former directory. A peer with an even older configuration does not check that directory, and the two
+could elect a leader that lacks committed entries. The member therefore refuses such a peer until it has caught up. A
+link that is already open is safe, because the member has heard of later commits since its start (`Log.is_up_to_date`).
+
 `read_dialler_hello`, `read_acceptor_hello` and `read_verdict` do no I/O. They are generators that yield the number of
 bytes that they need next. The caller sends exactly that many, so they never consume bytes after their message.
 """
@@ -256,6 +261,11 @@ class HandshakeState:
             self.is_recovering,
         )
 
+    def directory_of(self, member: MemberId) -> int:
+        """Return the id of the data directory that this member knows for `member`; 0 if it knows none."""
+        info = self.membership.configuration.info_of(member)
+        return info.directory if info is not None and info.directory else self.known_of(member).directory
+
     def is_non_member(self, member: MemberId, configuration: Index) -> bool:
         """Return whether `member` is missing from this member's configuration, and has no newer configuration itself.
         `configuration` is the index of the newest configuration in the log of `member`."""
@@ -401,18 +411,24 @@ def _check_sender(hello: LinkHello, me: HandshakeState) -> None:
     if me.is_non_member(sender, hello.configuration):
         raise _build_non_member_refusal(hello, me.membership)
 
+    is_in_former_configuration = me.directory_of(me.member) not in (0, me.directory) and not me.is_recovering
+    if is_in_former_configuration and hello.configuration < me.membership.index:
+        raise LinkRefused(
+            f"member {me.member} has a new data directory, and must catch up with a leader before it links to member "
+            f"{sender}, which is further behind: wait, or stop member {sender} if it was removed"
+        )
+
     # The remaining checks compare the sender's data with what this member knows about it.
     if hello.configuration > me.membership.index:
         return  # the sender may have replaced a member with the same id in this member's older configuration
-    announced_directory, incarnation = me.known_of(sender)
+    incarnation = me.known_of(sender).incarnation
     if hello.incarnation < incarnation:
         raise LinkRefused(
             f"member {sender} has data from before its incarnation {incarnation}, and its clock is behind: correct "
             "the clock of that machine, then start the server again"
         )
 
-    info = me.membership.configuration.info_of(sender)
-    directory = info.directory if info is not None and info.directory else announced_directory
+    directory = me.directory_of(sender)
     if hello.is_recovering:
         return  # the sender already knows that it has lost data
     if directory not in (0, hello.directory):  # 0: this member does not know the sender's directory

@@ -22,6 +22,7 @@ from coord.server.peers.handshake import (
     LocalDataLost,
     PeerDataLost,
     Versions,
+    check_dialler,
     encode_verdict,
     parse_sender,
     read_verdict,
@@ -171,6 +172,40 @@ def test_lagging_member_accepts_replaced_directory() -> None:
     renewed = handshake_state(TWO, known=membership(9, seated((TWO, 8))))
 
     assert_linked(lagging, renewed)
+
+
+@pytest.mark.parametrize(("known", "announced"), [(seated((THREE, 6)), {}), (seated(), {THREE: 6})])
+def test_member_that_is_added_again_does_not_vote_in_a_former_configuration(
+    known: Configuration, announced: Mapping[MemberId, int]
+) -> None:
+    """It lacks what its former directory has acknowledged, and an old server would not check its directory."""
+    catching_up = handshake_state(THREE, known=membership(9, known), announced=announced)
+    old_server = handshake_state(TWO, known=membership(4, seated((THREE, 6))))
+
+    assert_refused(catching_up, old_server, "member 3 has a new data directory, and must catch up")
+
+
+def test_member_that_is_added_again_links_to_the_leader_while_it_catches_up() -> None:
+    catching_up = handshake_state(THREE, known=membership(9, seated((THREE, 6))))
+    leader = handshake_state(ONE, known=membership(20, seated((THREE, 8))))
+
+    assert_linked(catching_up, leader)
+
+
+def test_member_that_recovers_in_a_new_directory_links_to_a_lagging_member() -> None:
+    """An election may need the votes of all voters."""
+    recovering = replace(handshake_state(THREE, known=membership(9, seated((THREE, 6)))), is_recovering=True)
+
+    assert_linked(recovering, handshake_state(TWO, known=membership(4)))
+
+
+def test_member_with_a_new_directory_hears_of_its_loss_from_a_member_with_the_same_configuration() -> None:
+    known = membership(9, seated((THREE, 6)))
+    other = handshake_state(TWO, known=known)
+
+    check_dialler(other.hello_to(THREE), handshake_state(THREE, known=known))
+
+    assert_refused(other, handshake_state(THREE, known=known), "another data directory than before")
 
 
 def test_joining_member_accepts_any_member() -> None:
