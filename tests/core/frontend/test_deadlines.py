@@ -117,6 +117,17 @@ def test_busy_client_has_a_third_of_its_timeout_to_move(fail: Failure, activity:
     assert ClientsDisconnected(1, has_leader=fail is not isolate) in world.events
 
 
+def test_new_client_does_not_postpone_the_disconnection_of_an_older_client() -> None:
+    world = World(3)
+    member = follower_of(world)
+    client = greet(world, member, 3)
+    greet(world, member, 60)
+
+    mute(world, member)
+
+    assert seconds_until_closed(client, 2 + 2 * STEP, read) > 1.5
+
+
 @pytest.mark.parametrize(("timeout", "closed_after"), [(2, 1.9), (4, 4 / 3 + 1.5), (6, 4)])
 @pytest.mark.parametrize("fail", [mute, stall_disk])
 def test_answered_ping_does_not_keep_an_idle_client(fail: Failure, timeout: float, closed_after: float) -> None:

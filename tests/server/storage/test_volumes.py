@@ -105,6 +105,17 @@ def test_copy_from_the_last_run_is_noticed_after_a_crash(tmp_path: Path, put_bac
     assert integrity_of(tmp_path / "data") is Integrity.UNSURE
 
 
+@pytest.mark.usefixtures("distinguishable_copies")
+def test_known_loss_does_not_become_a_suspicion_in_a_copy(tmp_path: Path) -> None:
+    """A majority that has lost data must elect no leader. A majority that is only unsure may."""
+    with closing(start(tmp_path / "data")) as store:
+        store.write([Persist(1, None, None, [], integrity=Integrity.LOST)])
+
+    shell("cp -Rp data copy", tmp_path)
+
+    assert integrity_of(tmp_path / "copy") is Integrity.LOST
+
+
 def test_new_volume_counts_as_empty(tmp_path: Path) -> None:
     entries = {"lost+found", ".snapshot", ".zfs"}
     for name in entries:
