@@ -92,6 +92,21 @@ def test_restored_state_lacks_only_sessions_and_members_of_old_cluster(
     assert stored.hard_state.term == restored.log_id.term > old_cluster.batches[-1].term
 
 
+def test_restored_quota_does_not_count_the_znodes_of_old_sessions(tmp_path: Path) -> None:
+    old_cluster = OldCluster()
+    old_cluster.client.create("/app")
+    old_cluster.client.create("/app/held", mode=EPHEMERAL)
+    old_cluster.client.create("/zookeeper/quota/app")
+    old_cluster.client.create("/zookeeper/quota/app/zookeeper_limits", b"countHardLimit=2")
+    old_cluster.client.create("/zookeeper/quota/app/zookeeper_stats")
+
+    restore_backup(old_cluster.save(tmp_path / "backup", old_cluster.last), tmp_path / "new")
+
+    _, machine, _ = started(tmp_path / "new")
+    check_invariants(machine)
+    assert machine.znodes["/zookeeper/quota/app/zookeeper_stats"].data == b"count=1,bytes=0"
+
+
 @pytest.mark.ci
 def test_all_members_start_with_same_state(backup: Path, tmp_path: Path) -> None:
     made = [restore_backup(backup, tmp_path / str(member), new_member(member)) for member in MEMBERS]

@@ -15,7 +15,8 @@ def test_each_candidate_waits_for_two_replicated_commits() -> None:
         ensemble.start()
         results = compare(dict.fromkeys(CANDIDATES, ensemble), application, rounds=1, duration=0.3)
 
-    assert results.values["secure"][COORD][0] > 0
+    for figure in "secure", "servers", "secure servers":
+        assert results.values[figure][COORD][0] > 0
     for name in CANDIDATES:
         assert results.values["alone"][name][0] >= 2 * PLACE.added.write_ms
         assert results.values["rate"][name][0] > 0

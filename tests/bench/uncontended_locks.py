@@ -5,11 +5,13 @@ floor of a durable lock is two plain writes: one to acquire, and one to release.
 """
 
 import itertools
+import statistics
 import time
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager
 from functools import partial
+from operator import truediv
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final, NamedTuple
@@ -18,7 +20,7 @@ import click
 
 from coord.cli.bench.load import LoadError
 from coord_client.sync import Client, connect
-from tests.bench.callers import SESSION_TIMEOUT, Stopwatch, open_kazoo, open_ours
+from tests.bench.callers import SESSION_TIMEOUT, Stopwatch, Work, open_kazoo, open_ours
 from tests.bench.compare import JVM_WARMUPS, Results, machine, publish, tell
 from tests.bench.ensembles import Ensemble
 from tests.bench.kinds import Coord, ZooKeeper
@@ -34,11 +36,17 @@ ROOT: Final = "/bench-locks"
 
 _NUMBERS: Final = itertools.count()
 
+LockAt = Callable[[str], AbstractContextManager[object]]
+
 FIGURES: Final = {
     "alone": Figure("p50 of an uncontended lock, 1 thread", "ms"),
     "rate": Figure(f"uncontended locks/s, {THREADS} threads with one client"),
     "cpu": Figure(f"CPU of the client for a lock, {THREADS} threads", "µs"),
+    "servers": Figure(f"CPU of all servers for a lock, {THREADS} threads", "µs"),
     "secure": Figure(f"uncontended locks/s, {THREADS} threads, with `coord init` and `coord app`"),
+    "secure servers": Figure(
+        f"CPU of all servers for a lock, {THREADS} threads, with `coord init` and `coord app`", "µs"
+    ),
 }
 
 
@@ -46,6 +54,13 @@ class Candidate(NamedTuple):
     open_client: Callable[[str], AbstractContextManager[Any]]
     lock: Callable[[Any, str], AbstractContextManager[object]]
     """Returns the lock of a client at a path."""
+
+
+class Application(NamedTuple):
+    """A client of an application, and its secure cluster."""
+
+    client: Client
+    ensemble: Ensemble
 
 
 @contextmanager
@@ -92,12 +107,18 @@ def main(*, rounds: int, duration: float, data: Path | None) -> None:
         raise click.ClickException(str(error)) from None
     names = list(CANDIDATES)
     command = f"python -m tests.bench.uncontended_locks --rounds {rounds} --duration {duration:g}"
-    conditions = [f"Medians of {rounds} rounds, candidates interleaved.", f"{machine()}."]
+    plain, secure = results.values["servers"][COORD], results.values["secure servers"][COORD]
+    cost = statistics.median(map(truediv, secure, plain))
+    conditions = [
+        f"Medians of {rounds} rounds, candidates interleaved.",
+        f"Within a round, a lock costs the secure cluster {cost:.2f} times the CPU time of the plain cluster.",
+        f"{machine()}.",
+    ]
     publish(Report(command, conditions, names, results.rows(FIGURES, names)), data)
 
 
 @contextmanager
-def open_application() -> Iterator[Client]:
+def open_application() -> Iterator[Application]:
     """Start a secure cluster, and yield an application's client of a follower."""
     with TemporaryDirectory() as directory:
         kind = SecureCoord(Path(directory, "cluster"))
@@ -107,10 +128,10 @@ def open_application() -> Iterator[Client]:
             profile = kind.add_application(follower, "shop")
             with connect(f"{follower}/shop", profile=profile, session_timeout=SESSION_TIMEOUT) as client:
                 client.ensure_path(ROOT)
-                yield client
+                yield Application(client, ensemble)
 
 
-def compare(ensembles: Mapping[str, Ensemble], application: Client, rounds: int, duration: float) -> Results:
+def compare(ensembles: Mapping[str, Ensemble], application: Application, rounds: int, duration: float) -> Results:
     """Measure candidates on their ensembles, which are given by the candidates' names, and with `application`."""
     results = Results()
     for _ in range(rounds):
@@ -118,18 +139,30 @@ def compare(ensembles: Mapping[str, Ensemble], application: Client, rounds: int,
             open_client, lock = CANDIDATES[name]
             with open_client(str(ensemble.addresses[ensemble.leader() - 1])) as client:
                 client.ensure_path(ROOT)
-                alone, together = (_measure(partial(lock, client), count, duration).work() for count in (1, THREADS))
+                alone = _measure(partial(lock, client), 1, duration).work()
+                together, servers_us = _measure_with_servers(partial(lock, client), ensemble, duration)
             tell(f"{name}: {together.per_second:,.0f} locks/s, CPU {together.cpu_us:,.0f} µs each")
             results.add("alone", name, alone.p50_ms)
             results.add("rate", name, together.per_second)
             results.add("cpu", name, together.cpu_us)
+            results.add("servers", name, servers_us)
         for name in COORD, FLOOR:
-            secure = _measure(partial(CANDIDATES[name].lock, application), THREADS, duration).work()
+            lock_of_application = partial(CANDIDATES[name].lock, application.client)
+            secure, servers_us = _measure_with_servers(lock_of_application, application.ensemble, duration)
             results.add("secure", name, secure.per_second)
+            results.add("secure servers", name, servers_us)
     return results
 
 
-def _measure(lock: Callable[[str], AbstractContextManager[object]], threads: int, duration: float) -> Stopwatch:
+def _measure_with_servers(lock: LockAt, ensemble: Ensemble, duration: float) -> tuple[Work, float]:
+    """Lock in all threads. Also return the CPU time of all servers for one lock, in µs."""
+    first_number, cpu_before = next(_NUMBERS), ensemble.cpu_seconds()
+    work = _measure(lock, THREADS, duration).work()
+    locks = next(_NUMBERS) - first_number - 1
+    return work, 1e6 * (ensemble.cpu_seconds() - cpu_before) / locks
+
+
+def _measure(lock: LockAt, threads: int, duration: float) -> Stopwatch:
     stopwatch = Stopwatch(duration)
 
     def call(_: int) -> None:

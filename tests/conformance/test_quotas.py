@@ -10,6 +10,7 @@ from tests.conformance.conditions import set_quota
 from tests.conformance.exemptions import Exemption
 from tests.conformance.kinds import Kind
 from tests.conformance.stage import Stage
+from tests.core.state.invariants import check_invariants
 
 
 @pytest.mark.parametrize("is_above", [False, True], ids=["at the root", "above the root"])
@@ -49,6 +50,18 @@ def test_hard_quota_limits_the_bytes_of_data(stage: Stage, kind: Kind) -> None:
 
     assert codes == ({Code.OK, Code.QUOTA_EXCEEDED} if data else {Code.OK})
     assert sum(map(len, stage.content().values())) <= 150
+
+
+def test_sum_of_a_quota_equals_its_recomputation(stage: Stage) -> None:
+    """In a CRDT subtree, these writes are merges."""
+    set_quota(stage, stage.root, "count=100")
+    client = stage.session()
+
+    assert client.create(stage.znode) == client.write(stage.znode, 10**9) == Code.OK
+
+    machine = stage.world.leader.machine
+    stage.until(lambda: stage.znode in machine.znodes)
+    check_invariants(machine)
 
 
 def test_soft_quota_refuses_nothing(stage: Stage) -> None:

@@ -7,7 +7,7 @@ from coord.core.state.outcomes import Created, MultiFailed
 from coord.core.state.znodes.quotas import Quota
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code
-from tests.core.state.world import EPHEMERAL, Client, MachineWorld, creating, deleting, ensuring, setting
+from tests.core.state.world import ANYONE, EPHEMERAL, Client, MachineWorld, creating, deleting, ensuring, setting
 
 QUOTA = "/zookeeper/quota/app"
 
@@ -166,6 +166,32 @@ def test_stats_follow_expired_sessions(world: MachineWorld, client: Client) -> N
     world.pass_time(20_000)
 
     assert use(world) == b"count=1,bytes=5"
+
+
+def test_usage_follows_the_acls_and_the_root_of_its_subtree(world: MachineWorld, client: Client) -> None:
+    set_quota(client, b"count=9")
+    quotas = world.machine.indexes.quotas
+    assert quotas is not None
+    before = quotas.usage("/app")
+
+    client.set_acl("/app", [*ANYONE, (1, "ip", "10.0.0.0/8")])
+    assert quotas.usage("/app").overhead_bytes > before.overhead_bytes
+
+    client.delete("/app")
+    assert quotas.usage("/app") == (0, 0, 0)
+
+    client.create("/app", b"12345")
+    assert quotas.usage("/app") == before
+
+
+def test_deeper_quota_counts_after_a_shallower_one_was_set(world: MachineWorld, client: Client) -> None:
+    """The search for quotas goes only as deep as the deepest quota, whichever was set last."""
+    client.create("/app/a")
+    client.create(QUOTA)
+    set_quota(client, b"countHardLimit=1", f"{QUOTA}/a")
+    set_quota(client, b"count=9", "/zookeeper/quota/other")
+
+    assert client.create("/app/a/b") == Code.QUOTA_EXCEEDED
 
 
 def test_snapshot_restores_quotas(world: MachineWorld, client: Client) -> None:
