@@ -2,6 +2,7 @@
 
 import ast
 import importlib
+import inspect
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -42,7 +43,7 @@ def test_no_public_class_prints_as_an_address(module_name: str) -> None:
     classes = [kind for kind in exported if isinstance(kind, type) and kind is not Stream]
     classes += Stream.__subclasses__()  # `Stream` itself is abstract
 
-    assert [kind for kind in classes if kind.__repr__ is object.__repr__] == []
+    assert [kind for kind in classes if inspect.getattr_static(kind, "__repr__") is object.__repr__] == []
 
 
 def make_objects(client: sync.Client, scopes: ExitStack) -> Iterator[tuple[str, object, str]]:
