@@ -27,9 +27,9 @@ The leader declares the member intact when these conditions hold:
 Before it becomes intact, the member votes for the leader, so that it cannot vote for another candidate in this term.
 
 A member also becomes intact by winning an election in which all voters took part, because none of them has a more
-up-to-date log. During a change of members, however, a forgotten vote may be with a candidate that is not one of these
-voters. A member that is not intact therefore becomes a candidate only when its process has run for
-`VOTE_EXPIRY_ELECTION_TIMEOUTS` election timeouts. It votes for other candidates meanwhile.
+up-to-date log. During a change of members, however, a candidate that is not one of these voters may still count a vote
+that the member has forgotten. A member that is not intact therefore becomes a candidate only when its process has run
+for `VOTE_EXPIRY_ELECTION_TIMEOUTS` election timeouts. Meanwhile it answers other candidates, as a `RecoveringReply`.
 """
 
 from dataclasses import dataclass

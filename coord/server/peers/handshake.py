@@ -36,10 +36,11 @@ acknowledged. The other members know its directory id from the configuration, an
 commands. They refuse the member, and report the loss in their verdict, until the member knows of the loss
 (`coord.core.raft.recovery`).
 
-A member that was removed, and added again with an empty directory, catches up through old configurations in which its
-id belongs to its former directory. A peer with an even older configuration does not check that directory, and the two
-could elect a leader that lacks committed entries. The member therefore refuses such a peer until it has caught up. A
-link that is already open is safe, because the member has heard of later commits since its start (`Log.is_up_to_date`).
+A member that was removed, and added again with an empty directory, catches up through *former configurations*, in which
+its id belongs to its former directory. It must not vote in them, because it lacks what that directory has acknowledged.
+Once it has heard a leader's commit index, `Log.is_up_to_date` prevents that, but a restart forgets the index. After a
+restart, a peer with the same or a newer configuration checks the member's directory as usual. A peer with an older
+configuration skips that check, so the member refuses such a peer until it has caught up.
 
 `read_dialler_hello`, `read_acceptor_hello` and `read_verdict` do no I/O. They are generators that yield the number of
 bytes that they need next. The caller sends exactly that many, so they never consume bytes after their message.
@@ -243,6 +244,14 @@ class HandshakeState:
             return ""
         return "" if self.address in (info.address, self.announced_address) else info.address
 
+    @property
+    def is_in_former_configuration(self) -> bool:
+        """Whether this member counts as intact, although its log gives its id to another data directory."""
+        has_caught_up = self.known_of(self.member).directory == self.directory  # it has applied its own announcement
+        if has_caught_up or self.is_recovering:
+            return False
+        return self.directory_of(self.member) not in (0, self.directory)
+
     def is_own_hello(self, hello: LinkHello) -> bool:
         """Return whether this process has sent the hello to itself. A clone has another incarnation."""
         is_same_start = (hello.directory, hello.incarnation) == (self.directory, self.incarnation)
@@ -411,8 +420,7 @@ def _check_sender(hello: LinkHello, me: HandshakeState) -> None:
     if me.is_non_member(sender, hello.configuration):
         raise _build_non_member_refusal(hello, me.membership)
 
-    is_in_former_configuration = me.directory_of(me.member) not in (0, me.directory) and not me.is_recovering
-    if is_in_former_configuration and hello.configuration < me.membership.index:
+    if me.is_in_former_configuration and hello.configuration < me.membership.index:
         raise LinkRefused(
             f"member {me.member} has a new data directory, and must catch up with a leader before it links to member "
             f"{sender}, which is further behind: wait, or stop member {sender} if it was removed"

@@ -175,7 +175,7 @@ def test_lagging_member_accepts_replaced_directory() -> None:
 
 
 @pytest.mark.parametrize(("known", "announced"), [(seated((THREE, 6)), {}), (seated(), {THREE: 6})])
-def test_member_that_is_added_again_does_not_vote_in_a_former_configuration(
+def test_member_that_is_added_again_refuses_an_old_server_in_a_former_configuration(
     known: Configuration, announced: Mapping[MemberId, int]
 ) -> None:
     """It lacks what its former directory has acknowledged, and an old server would not check its directory."""
@@ -197,6 +197,13 @@ def test_member_that_recovers_in_a_new_directory_links_to_a_lagging_member() -> 
     recovering = replace(handshake_state(THREE, known=membership(9, seated((THREE, 6)))), is_recovering=True)
 
     assert_linked(recovering, handshake_state(TWO, known=membership(4)))
+
+
+def test_member_that_has_recovered_in_a_new_directory_links_to_a_lagging_member() -> None:
+    """During a change of members, the leader does not yet write the announced directory into the configuration."""
+    recovered = handshake_state(THREE, known=membership(9, seated((THREE, 6))), announced={THREE: 8})
+
+    assert_linked(recovered, handshake_state(TWO, known=membership(4, seated((THREE, 6)))))
 
 
 def test_member_with_a_new_directory_hears_of_its_loss_from_a_member_with_the_same_configuration() -> None:
