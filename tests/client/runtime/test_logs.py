@@ -29,7 +29,7 @@ async def test_outage_is_logged_without_a_line_for_each_attempt(caplog: pytest.L
         lines = lines_of(caplog)
 
     expected = [
-        rf"INFO connected to \S+: {session}, timeout 10 s",
+        rf"INFO connected to \S+: {session}, timeout 15 s",
         rf"INFO lost connection of {session}: the server was silent.*",
         r"WARNING no connection for 2 s: last connection: the server was silent.*",
         r"WARNING cannot connect to \S+: the connection failed: no answer in time(\n.*connection refused)?",

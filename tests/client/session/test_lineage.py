@@ -14,6 +14,7 @@ from coord_client import Client, ClusterReset, SessionExpired
 from coord_client._connecting import open_client
 from coord_client._runtime.retry import retry_forever
 from coord_client._session.dialing import ByteStream, dial_tcp
+from coord_client._session.options import DEFAULT_SESSION_TIMEOUT
 from coord_protocol.address import Address
 from coord_protocol.errors import CoordError
 from coord_protocol.requests import OpCode
@@ -24,7 +25,7 @@ from tests.client.records import KEY, Total, add, amount_in
 
 pytestmark = pytest.mark.ci
 
-NOTICED_AFTER = 15  # seconds; a client accepts another cluster only after its session timeout
+NOTICED_AFTER = DEFAULT_SESSION_TIMEOUT + 5  # seconds; a client accepts another cluster only after its session timeout
 
 at_coord = pytest.mark.parametrize("change", ["new cluster", "rollback"])
 everywhere = pytest.mark.parametrize("change", ["new cluster", "rollback", "zookeeper"])
