@@ -73,7 +73,10 @@ def make_objects(client: sync.Client, scopes: ExitStack) -> Iterator[tuple[str, 
     queue = client.queue("/jobs", str)
     queue.put(PASSWORD)
     yield "Queue", queue, "/jobs"
-    yield "Item", enter(queue.take()), "/jobs"
+    yield "Queue", queue.dead_letters, "dead letters"
+    taking = queue.take()
+    assert "take" in repr(taking)
+    yield "Item", enter(taking), "/jobs"
 
     owned: SimpleQueue[object] = SimpleQueue()
     partitioner = client.partitions("/shards", [1])

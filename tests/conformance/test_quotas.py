@@ -60,7 +60,7 @@ def test_sum_of_a_quota_equals_its_recomputation(stage: Stage) -> None:
     assert client.create(stage.znode) == client.write(stage.znode, 10**9) == Code.OK
 
     machine = stage.world.leader.machine
-    stage.until(lambda: stage.znode in machine.znodes)
+    stage.until(lambda: stage.znode in machine.znodes and machine.znodes[stage.znode].version > 0)
     check_invariants(machine)
 
 

@@ -120,6 +120,9 @@ class _Scope(Generic[T]):
         self._is_used = False
         self._loop: OwnLoop | None = None
 
+    def __repr__(self) -> str:
+        return f"<result of {self._name}, for a `with` statement>"
+
     # The facade for threads does not use `__enter__` and `__exit__`. It calls `__aenter__` and `__aexit__` in its loop.
 
     def __enter__(self) -> NoReturn:
