@@ -33,7 +33,7 @@ from coord.cli.tui.widgets.styles import FAILURE_MARK, LEADER_MARK, RECOVERY_MAR
 FRAME_INTERVAL: Final = 0.2  # seconds; a killed worker's bar drains in about ten frames
 MAX_WIDTH: Final = 100  # cells; longer bars would show nothing more
 RESERVED_LINES: Final = 4  # for the newest narration and the cursor
-ASCII_MARKS: Final = str.maketrans({FAILURE_MARK: "x", RECOVERY_MARK: "+", LEADER_MARK: "*"})
+ASCII_MARKS: Final = str.maketrans({FAILURE_MARK: "x", RECOVERY_MARK: "+", LEADER_MARK: "*", "·": "-", "…": "~"})
 
 RESIZE_PAUSE: Final = 0.5
 """Seconds without panels after a resize. While the user drags the window narrower, the terminal would rewrap each new

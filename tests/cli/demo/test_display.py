@@ -94,6 +94,17 @@ async def test_colours_follow_no_color(variables: dict[str, str], has_colour: bo
     assert bool(COLOUR.search(screen)) == has_colour
 
 
+async def test_terminal_without_unicode_gets_ascii_marks() -> None:
+    async with terminal(80, 24) as window:
+        await window.enter(f"PYTHONIOENCODING=ascii {DEMO}")
+        screen = await window.until(lambda screen: bool(re.search(r"\* w\d .* leader, token", screen)))
+        await window.press("C-c")
+        await window.until_prompt()
+
+    assert screen.isascii()
+    assert "\\" not in screen, "a character is shown as an escape sequence"
+
+
 @pytest.mark.parametrize("ending", ["Ctrl-C", "SIGTERM", "error"])
 async def test_aborted_demo_leaves_only_its_narration(tmp_path: Path, ending: str) -> None:
     mark = str(tmp_path)
