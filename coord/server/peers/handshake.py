@@ -459,9 +459,9 @@ def _build_non_member_refusal(hello: LinkHello, ours: Membership) -> LinkRefused
     sender = hello.sender
     if hello.configuration > BEFORE_FIRST:  # the sender has the cluster's log, so it was a member once
         return PeerRemoved(
-            f"member {sender} was removed from the cluster (configuration {ours.index}): stop its server; its data "
-            f"directory is no longer needed; to add it again, run `coord member add {sender} HOST:PORT` and start it "
-            "with an empty one, and with `join` in place of `members`"
+            f"member {sender} was removed from the cluster (configuration {ours.index}): unless `coord member list` "
+            "shows it again, stop its server, and its data directory is no longer needed; to add it again, run `coord "
+            f"member add {sender} HOST:PORT` and start it with an empty one, and with `join` in place of `members`"
         )
     if ours.index > BEFORE_FIRST:  # the cluster exists, and the sender is new
         return LinkRefused(

@@ -271,7 +271,8 @@ def _check_required_auth(probes: Sequence[Probe]) -> Iterator[Finding]:
 
 def _check_leaderless(check: str, status: ServerStatus) -> Finding:
     if status.role is Role.REMOVED:
-        return bad(check, f"member {status.member} is not in the cluster any more", "stop it, and correct --servers")
+        remedy = "stop it, and correct --servers; but if `coord member list` shows it, let it catch up"
+        return bad(check, f"member {status.member} is not in the cluster according to its log", remedy)
     if status.role is Role.JOINING:
         return bad(check, f"member {status.member} waits to join a cluster", "announce it with `coord member add`")
     return bad(check, f"member {status.member} knows no leader, and so opens no sessions", "see the finding `quorum`")
