@@ -14,7 +14,7 @@ from coord.core.frontend.turn.clock import TurnClock
 from coord.core.frontend.turn.command_queue import CommandQueue
 from coord.core.frontend.turn.read_index import ReadIndexWaiters
 from coord.core.raft import Raft, Stored
-from coord.core.raft.types import BEGINNING
+from coord.core.raft.types import BEGINNING, Integrity
 from coord.core.replica.command_sender import CommandSender
 from coord.core.replica.environment import Environment
 from coord.core.replica.reporting.reporter import Reporter
@@ -75,3 +75,9 @@ class ReplicaContext:
         """Seconds from the arrival of a write to the turn that answers it; about one sample for each entry batch."""
         self.log_writes = Durations()
         """Seconds that each write to the log on disk took, including its sync. The disk adds the values."""
+
+    def is_rebuilding(self) -> bool:
+        """Return whether this member recovers lost data, or was added again and has the state of the former member."""
+        announced = self.machine.members.announced.get(self.raft.member)
+        has_former_state = announced is not None and announced.directory != self.config.directory_id
+        return self.raft.integrity is not Integrity.INTACT or has_former_state

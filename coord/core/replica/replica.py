@@ -131,6 +131,14 @@ class Replica:
         """Whether this member is the leader, or follows a leader."""
         return self.raft.leader is not None
 
+    @property
+    def has_caught_up(self) -> bool:
+        """Whether this member has applied all entries that were committed before its start. It stays true afterwards.
+
+        A member announces itself through the log at each start, so its first command follows all those entries.
+        """
+        return self.context.command_queue.applied > 0
+
     def status(self, viewer: Viewer | None = None) -> ServerStatus:
         """Return the status as `viewer` may see it; by default, as every client may see it."""
         return self._status.collect(viewer or Viewer(self.machine.znodes))
