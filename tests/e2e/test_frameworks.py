@@ -68,6 +68,83 @@ def test_fastapi_fails_only_the_request_that_lost_its_lock(client: Client, liste
         lose_lock("invoices")
 
 
+SHARES_A_SEMAPHORE = """
+import time
+from fastapi import Depends, FastAPI
+from coord_client.sync import connect
+
+app = FastAPI()
+client = connect()
+semaphore = client.lock("/permits", permits=2, timeout=20)
+working = set()
+
+def permit():
+    with semaphore as held:
+        yield held
+
+@app.post("/")
+def work(seconds: float, held=Depends(permit, scope="function")):
+    working.add(held.token)
+    holders = len(working)
+    time.sleep(seconds)
+    client.transaction(held.fence())
+    working.remove(held.token)
+    return holders
+"""
+
+
+def test_overlapping_fastapi_requests_each_release_their_own_permit(client: Client, listener: socket.socket) -> None:
+    Path("shop.py").write_text(SHARES_A_SEMAPHORE)
+    paths = ["/?seconds=0.2", "/?seconds=0.02"] * 10  # the requests end in another order than they begin
+
+    descriptor = listener.fileno()
+    with running(f"uvicorn --fd {descriptor} shop:app", descriptor), ThreadPoolExecutor(len(paths)) as pool:
+        holders = set(pool.map(lambda path: post(listener, path), paths))
+
+        assert holders == {"1", "2"}
+        assert client.lock("/permits", permits=2).holders() == []
+
+
+STREAMS_WITH_ONE_THREAD = """
+from contextlib import asynccontextmanager
+from anyio.to_thread import current_default_thread_limiter
+from fastapi import Depends, FastAPI, Request
+from fastapi.responses import StreamingResponse
+from coord_client import connect
+
+@asynccontextmanager
+async def lifespan(app):
+    current_default_thread_limiter().total_tokens = 1
+    async with connect() as client:
+        yield {"lock": client.lock("/stream", timeout=20)}
+
+app = FastAPI(lifespan=lifespan)
+
+async def lock(request: Request):
+    async with request.state.lock as held:
+        yield held
+
+async def produce(held):
+    yield "still "
+    held.check()
+    yield "held"
+
+@app.post("/")
+def stream(held=Depends(lock)):
+    return StreamingResponse(produce(held))
+"""
+
+
+def test_async_fastapi_dependency_waits_without_a_thread_and_lasts_for_the_stream(listener: socket.socket) -> None:
+    Path("shop.py").write_text(STREAMS_WITH_ONE_THREAD)
+
+    descriptor = listener.fileno()
+    with running(f"uvicorn --fd {descriptor} shop:app", descriptor), ThreadPoolExecutor(5) as pool:
+        requests = [pool.submit(post, listener, "/") for _ in range(5)]
+
+        assert [request.result() for request in requests] == ["still held"] * 5
+
+
 def test_fastapi_is_alive_in_an_outage_but_not_after_a_fatal_error(
     listener: socket.socket, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -8,10 +8,12 @@ import pytest
 
 from coord_client import Client, Contender, Create, Delete, Lock
 from coord_protocol.errors import (
+    BadArguments,
     Code,
     ExtensionUnavailable,
     LockLost,
     NoAuth,
+    OperationTimeout,
     WaitTimeout,
 )
 from coord_protocol.jute import Record
@@ -338,6 +340,30 @@ async def test_contender_waits_through_an_outage_that_ends_its_session() -> None
         assert b.session_id != old
 
     assert log == ["b begins", "b ends"]
+
+
+@on_both_backends
+async def test_lock_that_is_requested_in_an_outage_fails_after_the_retry_timeout() -> None:
+    server = InlineServer()
+    async with client_of(server, name="a") as client:
+        server.partitioned.add("a")
+        await anyio.sleep(60)
+        began = anyio.current_time()
+
+        with pytest.raises(OperationTimeout):
+            await client.lock(PATH).acquire()
+
+        assert anyio.current_time() - began == pytest.approx(client.session.options.retry_timeout, abs=2)
+
+
+@on_both_backends
+async def test_path_may_have_4000_characters_and_the_error_of_a_longer_one_says_so() -> None:
+    async with client_of(InlineServer()) as client:
+        async with client.lock("/".ljust(4000, "k")) as held:
+            assert held.token
+
+        with pytest.raises(BadArguments, match="too long"):
+            await client.lock("/".ljust(4090, "k")).acquire()
 
 
 @on_both_backends
