@@ -96,6 +96,7 @@ SCENES: dict[str, dict[str, Scene]] = {
     "coord/docs/guides/frameworks.md": {
         "get_client": Scene(
             after="""
+            import threading
             from concurrent.futures import ThreadPoolExecutor
             barrier = threading.Barrier(8)
             def first_request(_):

@@ -5,7 +5,7 @@ import threading
 import time
 from contextlib import suppress
 
-from coord_client.sync import Item, connect
+from coord_client.sync import Client, Item, client_per_process, connect
 from coord_client.sync._threads import MAIN_THREAD_WAKE_INTERVAL, ThreadLatch
 from tests.waiting import wait_until
 
@@ -19,6 +19,7 @@ def serves_django(server: str) -> None:
     _queries_everywhere(server)
     _lets_other_greenlets_run(server)
     _holds_nothing_after_a_timeout(server)
+    _shares_one_client(server)
 
 
 def _query() -> None:
@@ -80,6 +81,27 @@ def _holds_nothing_after_a_timeout(server: str) -> None:
 
         with lock:
             assert len(client.get_children("/lock")) == 1
+
+
+def _shares_one_client(server: str) -> None:
+    """The first greenlet times out while it connects, and one of the others takes over."""
+    import gevent
+
+    runs = 0
+
+    @client_per_process
+    def get_client() -> Client:
+        nonlocal runs
+        runs += 1
+        if runs == 1:
+            time.sleep(10)
+        return connect(server)
+
+    gevent.spawn(gevent.with_timeout, 0.05, get_client, timeout_value=None)
+    requests = [gevent.spawn(get_client) for _ in range(500)]
+
+    assert {request.get() for request in requests} == {get_client()}
+    assert runs == 2
 
 
 def exits_during_a_job(server: str) -> None:

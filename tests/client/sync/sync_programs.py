@@ -16,7 +16,7 @@ from contextlib import suppress
 from typing import NoReturn
 
 import coord_client
-from coord_client.sync import Client, Held, SessionState, Set, connect
+from coord_client.sync import Client, Held, SessionState, Set, client_per_process, connect
 from coord_protocol.errors import NodeExists
 
 WORKERS = 2
@@ -207,40 +207,58 @@ def _use_in_child(client: Client, held: Held) -> None:
             raise AssertionError("a child has used what is its parent's")
 
 
-@functools.cache
-def coordination(server: str) -> Client:
-    """Return the client of this process, created on first use, as in an application."""
-    return connect(server)
+@client_per_process
+def get_client() -> Client:
+    return connect(sys.argv[1])
 
 
-os.register_at_fork(after_in_child=coordination.cache_clear)
+def forks_while_a_thread_connects(server: str) -> None:
+    """The child must not wait for the parent's attempt, whose thread it lacks."""
+    parent = os.getpid()
+    is_connecting = threading.Event()
+
+    @client_per_process
+    def get_slow_client() -> Client:
+        if os.getpid() == parent:
+            is_connecting.set()
+            threading.Event().wait(60)
+        return connect(server)
+
+    threading.Thread(target=get_slow_client, daemon=True).start()
+    assert is_connecting.wait(10)
+    child = os.fork()
+    if child == 0:
+        signal.alarm(10)
+        assert get_slow_client().exists("/")
+        sys.exit(0)
+    assert _status_of(child) == 0
 
 
 def hands_work_to_a_pool(server: str) -> None:
     """Use the client in worker processes that `multiprocessing` forks."""
-    coordination(server).create("/jobs")
+    get_client().create("/jobs")
     with multiprocessing.get_context("fork").Pool(WORKERS) as pool:
-        created = pool.map(_create_job, [server] * ROUNDS)
+        created = pool.map(_create_job, ["/jobs/n-"] * ROUNDS)
         pool.close()
         pool.join()
     assert sorted(created) == [f"/jobs/n-{number:010}" for number in range(ROUNDS)]
-    assert coordination(server).get_children("/sessions") == [], "a worker's session was not closed"
+    assert get_client().get_children("/sessions") == [], "a worker's session was not closed"
 
 
-def _create_job(server: str) -> str:
-    client = coordination(server)
+def _create_job(prefix: str) -> str:
+    client = get_client()
     client.ensure_path("/sessions")
     with suppress(NodeExists):  # unless this is our first job
         client.create(f"/sessions/{os.getpid()}", ephemeral=True)
-    return client.create("/jobs/n-", sequence=True)
+    return client.create(prefix, sequence=True)
 
 
 def serves_with_forked_workers(server: str) -> None:
     """Behave as gunicorn does: load the application before the fork, stop the workers with SIGTERM."""
-    master = coordination(server)
+    master = get_client()
     master.create("/sum", b"0")
     master.create("/done")
-    workers = [_start_worker(server) for _ in range(WORKERS)]
+    workers = [_start_worker() for _ in range(WORKERS)]
     while len(master.get_children("/done")) < WORKERS:
         pass
     assert master.get("/sum").data == b"%d" % (WORKERS * ROUNDS)
@@ -250,7 +268,7 @@ def serves_with_forked_workers(server: str) -> None:
     assert master.get_children("/done") == [], "a worker's session was not closed"
 
 
-def _start_worker(server: str) -> int:
+def _start_worker() -> int:
     worker = os.fork()
     if worker:
         return worker
@@ -259,7 +277,7 @@ def _start_worker(server: str) -> int:
         sys.exit(0)
 
     signal.signal(signal.SIGTERM, on_term)
-    client = coordination(server)
+    client = get_client()
     for _ in range(ROUNDS):
         with client.lock("/lock", timeout=10.0):
             data, _ = client.get("/sum")

@@ -122,6 +122,7 @@ def test_connect_raises_if_event_loop_cannot_be_created_and_works_later(server: 
     "program",
     [
         sync_programs.forks_while_holding,
+        sync_programs.forks_while_a_thread_connects,
         sync_programs.hands_work_to_a_pool,
         sync_programs.serves_with_forked_workers,
     ],
