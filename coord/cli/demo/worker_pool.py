@@ -103,6 +103,10 @@ class WorkerPool:
     def resume(self, name: str) -> None:
         self._signal(name, signal.SIGCONT, WorkerState.RUNNING)
 
+    def count_repeated_jobs(self) -> int:
+        """Return the number of jobs that the workers have begun more than once."""
+        return sum(count > 1 for count in self.begun.values())
+
     def _signal(self, name: str, number: signal.Signals, state: WorkerState) -> None:
         self.workers[name].state = state
         self.processes[name].send_signal(number)

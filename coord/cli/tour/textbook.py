@@ -68,6 +68,9 @@ async def play_stale_read(cluster: LocalCluster, a: Client, b: Client, server_of
 async def play_lost_update(a: Client, b: Client) -> list[str]:
     """Both clients replace the same text."""
     await a.create("/colour", b"green")
+    await b.sync()
+    read_by_a = (await a.get("/colour")).data.decode()
+    read_by_b = (await b.get("/colour")).data.decode()
     await a.set("/colour", b"red")
     await b.set("/colour", b"blue")
     plain = (await b.get("/colour")).data
@@ -89,7 +92,7 @@ async def play_lost_update(a: Client, b: Client) -> list[str]:
     conflicting_texts = " and ".join(sorted(conflict.texts))
     resolved_texts = " and ".join(resolved.texts)
     return [
-        "A and B read green. A writes red, then B writes blue, without knowing of red",
+        f"A reads {read_by_a}, and B reads {read_by_b}. A writes red, then B writes blue, without knowing of red",
         f"plain znode: {plain.decode()}. The write of A is lost",
         f"CRDT register: {conflicting_texts}. B has seen both, and writes {resolved_texts}",
     ]
@@ -112,8 +115,8 @@ async def play_concurrent_increments(a: Client, b: Client) -> list[str]:
     while (total := await b.crdt.counter("/counters/visits").value()) < 2:
         await trio.sleep(PAUSE)
     return [
-        "A and B read 0, add 1, and write the result",
-        f"plain znode: {plain.decode()}. With the version that it has read, the second write would raise BadVersion",
+        f"A reads {read_by_a}, and B reads {read_by_b}. Both add 1, and write the result",
+        f"plain znode: {plain.decode()}. To notice such a conflict, pass the version that was read to `set`",
         f"CRDT counter: {total}",
     ]
 

@@ -20,6 +20,7 @@ DEMO = f"{sys.executable} -m coord demo"
 NARRATOR = f"{sys.executable} {narrator.__file__}"
 BOX_DRAWING = re.compile("[\u2500-\u257f]")
 ESCAPE_SEQUENCE = re.compile(r"\x1b\[[?\d;]*[a-zA-Z]")
+BOLD = "\x1b[1m"
 COLOUR = re.compile(r"\x1b\[[39][0-8][m;]")
 
 
@@ -61,7 +62,10 @@ async def test_panels_follow_the_whole_demo_in_a_small_window(tmp_path: Path) ->
         _, *narration = cut_between(await read_transcript(window), "1. A cluster starts", "exit code 0").splitlines()
         assert [line for line in narration if len(line) > 80 and "coord top" not in line] == []
 
-    output = ESCAPE_SEQUENCE.sub("", recording.read_text(encoding="utf-8"))
+    styled_output = recording.read_text(encoding="utf-8")
+    assert f"{BOLD}2. A deployment" in styled_output
+
+    output = ESCAPE_SEQUENCE.sub("", styled_output)
     failover = cut_between(output, "kill -9 w", "after the failure")
     killed_worker = cut_between(failover, "w", ",")
     rows = re.findall(rf"✗ {killed_worker} +killed .* leader, token \d+ .*", failover)
