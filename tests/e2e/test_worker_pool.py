@@ -1,4 +1,4 @@
-"""examples/worker_pool.py with workers that are stopped, killed and suspended: each job is done exactly once."""
+"""examples/worker_pool.py with workers that are stopped, killed and suspended: each job has exactly one result."""
 
 import re
 import signal
@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from coord import EmbeddedServer
 from coord.admin import Admin
 from coord.cli.demo.jobs import Jobs
 from coord.cli.demo.worker_pool import (
@@ -58,7 +59,7 @@ class PoolWithProducer:
         await until(lambda: self.pool.token > token)
         assert self.pool.leader != old
 
-    async def all_done_once(self) -> None:
+    async def expect_one_result_each(self) -> None:
         with trio.fail_after(TEST_TIMEOUT):
             await self.jobs.check()
         assert len(await self.client.get_children(RESULTS)) == JOB_COUNT
@@ -87,7 +88,7 @@ async def test_sigterm_releases_the_leadership_and_repeats_no_job(tmp_path: Path
         scene.pool.stop(leader)
 
         await scene.another_leads(leader)
-        await scene.all_done_once()
+        await scene.expect_one_result_each()
         assert await scene.pool.processes[leader].wait() == 0
         assert set(scene.pool.begun.values()) == {1}
         ends = {holder.reason for holder in (await Admin(scene.client).history.holders(LEADER)).items}
@@ -104,7 +105,7 @@ async def test_next_worker_leads_when_leader_is_killed(tmp_path: Path) -> None:
         scene.pool.processes[leader].kill()
 
         await scene.another_leads(leader)
-        await scene.all_done_once()
+        await scene.expect_one_result_each()
 
 
 @pytest.mark.ci
@@ -129,7 +130,7 @@ async def test_worker_restarts_while_its_last_session_lives(tmp_path: Path) -> N
         await scene.pool.start(follower)
 
         await scene.put_jobs()
-        await scene.all_done_once()
+        await scene.expect_one_result_each()
 
 
 @pytest.mark.ci
@@ -148,7 +149,7 @@ async def test_suspended_leader_is_refused_by_fencing_token(tmp_path: Path) -> N
 
         assert await is_late_write_refused(scene.client, old)
         await scene.all_ready()
-        await scene.all_done_once()
+        await scene.expect_one_result_each()
 
 
 @pytest.mark.slow
@@ -188,3 +189,15 @@ async def test_jobs_that_compute_for_longer_than_a_session_get_one_result_each(
         assert await count_repeats(signal.SIGTERM) == 0
         assert await count_repeats(signal.SIGKILL) == 1
         assert await count_repeats(signal.SIGSTOP) == 1
+
+
+@pytest.mark.ci
+async def test_name_of_a_worker_may_contain_a_slash(coord_server: EmbeddedServer) -> None:
+    async with connect(coord_server.address) as client, open_pool(coord_server.address) as pool:
+        jobs = Jobs(client)
+        await jobs.add(1)
+
+        await pool.start("eu/w1")
+
+        with trio.fail_after(TEST_TIMEOUT):
+            await jobs.check()
