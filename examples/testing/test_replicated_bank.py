@@ -1,6 +1,9 @@
 """Tests of `examples/replicated_bank.py`: a refused transfer changes nothing, and each transfer counts once.
 
-python -m pytest examples/testing/test_replicated_bank.py --coord-seeds 20
+With coord installed, run in this folder:
+
+    pip install pytest pytest-trio
+    pytest test_replicated_bank.py --coord-seeds 20
 """
 
 import pytest

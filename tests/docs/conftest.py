@@ -24,7 +24,7 @@ def install(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Environ
     wheels: dict[str, str | Path] = {"./client": client, ".": server}
     # The versions of the lock file: a new release of another package must not break the tests.
     versions = directory / "versions"
-    uv("export", "--frozen", "--no-hashes", "--no-emit-workspace", "--output-file", versions)
+    uv("export", "--frozen", "--group", "ci", "--no-hashes", "--no-emit-workspace", "--output-file", versions)
     # The server's wheel requires the client by path, for which uv may have cached an older build.
     overrides = directory / "overrides"
     overrides.write_text(f"coord-client @ {client.as_uri()}")

@@ -174,17 +174,6 @@ def test_fastapi_is_alive_in_an_outage_but_not_after_a_fatal_error(
             until(lambda: get_status(listener, "/healthz") == 503)
 
 
-def test_pytest_asyncio_fixtures_open_and_close_their_scopes(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
-    Path("pytest.ini").write_text("[pytest]\nasyncio_default_fixture_loop_scope = function\nfilterwarnings = error\n")
-    example = str(EXAMPLES / "pytest_asyncio_fixture.py")
-    command = [sys.executable, "-m", "pytest", "-c", "pytest.ini", "-p", "asyncio", "-p", "coord", example]
-
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-
-    assert " 1 passed in " in done.stdout, done.stdout + done.stderr
-
-
 @pytest.fixture
 def broker(monkeypatch: pytest.MonkeyPatch) -> Path:
     """Directory that Celery uses as its broker."""

@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.docs.reader import TESTING_GUIDE, examples_in
 from tests.platform.processes import is_alive
 
 pytestmark = pytest.mark.ci
@@ -33,6 +34,29 @@ def test_each_test_gets_new_server(pytester: pytest.Pytester) -> None:
     )
 
     run(pytester).assert_outcomes(passed=3)
+
+
+def test_fixture_of_the_guide_gives_two_tests_in_a_row_their_own_clients(pytester: pytest.Pytester) -> None:
+    (example,) = [each for each in examples_in(TESTING_GUIDE) if "client_per_process" in each.text]
+    pytester.makepyfile(example.text)
+
+    run(pytester).assert_outcomes(passed=2)
+
+
+def test_simulated_test_names_the_missing_plugin(pytester: pytest.Pytester) -> None:
+    pytester.makepyfile(
+        """
+        import pytest
+
+        @pytest.mark.trio
+        async def test_simulated(coord_world): ...
+        """
+    )
+
+    result = run(pytester, "-p", "no:trio", "-W", "ignore::pytest.PytestUnknownMarkWarning")
+
+    result.assert_outcomes(errors=1)
+    result.stdout.fnmatch_lines(["*pip install pytest-trio*"])
 
 
 def test_async_tests_can_use_server(pytester: pytest.Pytester) -> None:
