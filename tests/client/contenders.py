@@ -16,7 +16,7 @@ from tests.e2e.clusters import TEST_TIMEOUT
 PATH = "/lock"
 
 
-async def standing(client: Client, count: int, path: str = PATH) -> None:
+async def wait_for_contenders(client: Client, count: int, path: str = PATH) -> None:
     """Wait until the queue has this number of contenders."""
     with anyio.fail_after(TEST_TIMEOUT):
         while True:

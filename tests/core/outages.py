@@ -17,7 +17,7 @@ def write(world: World, path: str, data: bytes = b"", flags: int = 0, member: in
     return client
 
 
-def leaderless(world: World, has_led: bool = False) -> MemberId:
+def isolate_until_leaderless(world: World, has_led: bool = False) -> MemberId:
     """Partition a member, and wait until it knows no leader. Return its id."""
     member = next(member for member, replica in world.replicas.items() if replica.raft.is_leader is has_led)
     world.partitioned.add(member)
@@ -26,9 +26,9 @@ def leaderless(world: World, has_led: bool = False) -> MemberId:
     return member
 
 
-def alone(world: World, has_led: bool = False) -> MemberId:
+def isolate_until_read_only(world: World, has_led: bool = False) -> MemberId:
     """Partition a member until it is in read-only mode. Return its id."""
-    member = leaderless(world, has_led)
+    member = isolate_until_leaderless(world, has_led)
     assert not world.replicas[member].frontend.read_only.is_on
     world.pass_time(OUTAGE_ELECTION_TIMEOUTS * ELECTION)
     return member

@@ -3,7 +3,8 @@
 import pytest
 
 from coord_protocol.records import EventType, WatcherEvent
-from tests.core.features.chain.world import create, start
+from tests.core.features.chain.world import start
+from tests.core.users import create
 from tests.sim.checks.chain import change_shown_by
 
 CONNECTED = 3

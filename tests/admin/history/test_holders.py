@@ -16,7 +16,7 @@ from coord_client.recipes.holding import Lockable
 from coord_protocol.paths import OVERFLOW_SEQUENCE
 from tests.client.backends import on_both_backends
 from tests.client.client_world import ClientWorld, in_every_way
-from tests.client.contenders import PATH, curators, standing
+from tests.client.contenders import PATH, curators, wait_for_contenders
 from tests.client.inline_server import UNREADABLE, InlineServer
 from tests.client.opening import client_of
 from tests.client.records import registered
@@ -389,11 +389,11 @@ async def test_holders_of_curator_follow_each_other(world: ClientWorld) -> None:
             await first.acquire()
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(second.acquire)
-                await standing(client, 2, PATH)
+                await wait_for_contenders(client, 2, PATH)
                 assert len((await Admin(client).history.holders(PATH, since=since)).items) == 1
                 await first.release()
             await second.release()
-            await standing(client, 0, PATH)
+            await wait_for_contenders(client, 0, PATH)
 
         one, two = (await Admin(client).history.holders(PATH, since=since)).items
 

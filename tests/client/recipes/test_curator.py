@@ -5,7 +5,7 @@ import pytest
 
 from coord_protocol.errors import WaitTimeout
 from tests.client.client_world import ClientWorld, in_every_way
-from tests.client.contenders import curators, standing
+from tests.client.contenders import curators, wait_for_contenders
 
 pytestmark = pytest.mark.needs("java", "curator", "ci group")
 
@@ -33,9 +33,9 @@ async def test_curator_mutex_and_our_lock_share_a_queue(world: ClientWorld) -> N
 
         async with client.lock(PATH, layout="curator"):
             tasks.start_soon(curator_waits)
-            await standing(client, 2)
+            await wait_for_contenders(client, 2)
             tasks.start_soon(we_wait)
-            await standing(client, 3)
+            await wait_for_contenders(client, 3)
             log.append("we")
         await held.wait()
         with pytest.raises(WaitTimeout):
@@ -93,16 +93,16 @@ async def test_curator_read_write_lock_and_ours_share_a_queue(world: ClientWorld
         async with client.lock(PATH, shared=True, layout="curator-read-write"):
             await curator_reads()  # shares the lock with our reader
             tasks.start_soon(curator_writes)
-            await standing(client, 3)
+            await wait_for_contenders(client, 3)
             tasks.start_soon(we_read)
-            await standing(client, 4)
+            await wait_for_contenders(client, 4)
             log.append("we leave")
         await reader.release()
         await held.wait()
         tasks.start_soon(curator_reads)
-        await standing(client, 3)
+        await wait_for_contenders(client, 3)
         tasks.start_soon(we_write)
-        await standing(client, 4)
+        await wait_for_contenders(client, 4)
         await writer.release()
         await shared.wait()
         await reader.release()
@@ -132,13 +132,13 @@ async def test_skipped_curator_candidate_joins_election_again(world: ClientWorld
         async def run_candidate() -> None:
             async with client.election(PATH, layout="curator", name="two"):
                 log.append("two leads")
-                await standing(client, 2)  # Curator's candidate has joined again
+                await wait_for_contenders(client, 2)  # Curator's candidate has joined again
 
         async with client.election(PATH, layout="curator", name="one") as leadership:
             tasks.start_soon(curator_stands)
-            await standing(client, 2)
+            await wait_for_contenders(client, 2)
             tasks.start_soon(run_candidate)
-            await standing(client, 3)
+            await wait_for_contenders(client, 3)
             await leadership.hand_over("two")
 
     assert log == ["two leads", "curator leads"]

@@ -11,7 +11,7 @@ from kazoo.client import KazooClient
 from coord_client import Create, Set
 from coord_protocol.errors import LockLost, NoCandidate, WaitTimeout
 from tests.client.client_world import SESSION_TIMEOUT, ClientWorld, in_every_way
-from tests.client.contenders import PATH, standing
+from tests.client.contenders import PATH, wait_for_contenders
 from tests.e2e.clusters import TEST_TIMEOUT
 
 
@@ -46,7 +46,7 @@ async def test_lock_passes_to_the_next_client(world: ClientWorld) -> None:
 
         async with anyio.create_task_group() as tasks, a.lock(PATH) as held:
             tasks.start_soon(wait)
-            await standing(a, 2)
+            await wait_for_contenders(a, 2)
             log.append(f"a, {held.token}")
             queue = await a.lock(PATH).contenders()
             assert [(each.name, each.session_id) for each in queue] == [("a", a.session_id), ("b", b.session_id)]
@@ -101,9 +101,9 @@ async def test_lock_works_with_kazoo(world: ClientWorld) -> None:
 
         async with client.lock(PATH, name="we"):
             tasks.start_soon(kazoo_waits)
-            await standing(client, 2)
+            await wait_for_contenders(client, 2)
             tasks.start_soon(we_wait)
-            await standing(client, 3)
+            await wait_for_contenders(client, 3)
             names = [each.name for each in await client.lock(PATH).contenders()]
             assert names == ["we", "kazoo", "we"] == await anyio.to_thread.run_sync(lock.contenders)
             log.append("we")
@@ -137,9 +137,9 @@ async def test_readers_share_the_lock_and_a_writer_is_exclusive(world: ClientWor
             other.lock(PATH, shared=True, name="two"),
         ):
             tasks.start_soon(write)
-            await standing(client, 3)
+            await wait_for_contenders(client, 3)
             tasks.start_soon(read_late)
-            await standing(client, 4)
+            await wait_for_contenders(client, 4)
             files = client.lock(PATH)
             assert [each.name for each in await files.contenders()] == ["one", "two", "writer", "late"]
             assert [each.name for each in await files.holders()] == ["one", "two"]
@@ -177,9 +177,9 @@ async def test_read_write_lock_works_with_kazoo(world: ClientWorld) -> None:
         async with client.lock(PATH, shared=True):
             await kazoo_reads()  # shares the lock with our reader
             tasks.start_soon(kazoo_writes)
-            await standing(client, 3)
+            await wait_for_contenders(client, 3)
             tasks.start_soon(we_read)
-            await standing(client, 4)
+            await wait_for_contenders(client, 4)
             async with world.connect() as other:
                 with pytest.raises(WaitTimeout, match="held by"):
                     await other.lock(PATH, shared=True, timeout=0).acquire()
@@ -187,9 +187,9 @@ async def test_read_write_lock_works_with_kazoo(world: ClientWorld) -> None:
         await in_thread(kazoos_reader.release)
         await held.wait()
         tasks.start_soon(kazoo_reads)
-        await standing(client, 3)
+        await wait_for_contenders(client, 3)
         tasks.start_soon(we_write)
-        await standing(client, 4)
+        await wait_for_contenders(client, 4)
         await in_thread(kazoos_writer.release)
         await shared.wait()
         await in_thread(kazoos_reader.release)
@@ -250,15 +250,15 @@ async def test_skipped_candidates_join_the_election_again(world: ClientWorld) ->
             async with others.election(PATH, name=name):
                 led.append(name)
                 if name == "three":
-                    await standing(others, 3)  # the two skipped candidates have joined again
+                    await wait_for_contenders(others, 3)  # the two skipped candidates have joined again
 
         async with one.election(PATH) as leadership:
             tasks.start_soon(kazoo_stands)
-            await standing(one, 2)
+            await wait_for_contenders(one, 2)
             tasks.start_soon(run_candidate, "two")
-            await standing(one, 3)
+            await wait_for_contenders(one, 3)
             tasks.start_soon(run_candidate, "three")
-            await standing(one, 4)
+            await wait_for_contenders(one, 4)
             await leadership.hand_over("three")
 
     assert led[0] == "three"
@@ -281,9 +281,9 @@ async def test_leader_hands_over_to_kazoo_candidate(world: ClientWorld) -> None:
             with pytest.raises(NoCandidate, match="other candidates: none"):
                 await leadership.hand_over("kazoo")
             tasks.start_soon(run_candidate)
-            await standing(one, 2)
+            await wait_for_contenders(one, 2)
             tasks.start_soon(kazoo_stands)
-            await standing(one, 3)
+            await wait_for_contenders(one, 3)
             await leadership.hand_over("kazoo")
 
     assert led == ["kazoo", "two"]

@@ -19,7 +19,7 @@ from tests.backup.zookeeper_import.writing import SnapshotFile, create, entry, l
 from tests.cli.commands import Shell
 from tests.client.backends import on_both_backends
 from tests.client.client_world import ClientWorld
-from tests.client.contenders import curators, standing
+from tests.client.contenders import curators, wait_for_contenders
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of
 
@@ -32,7 +32,6 @@ LOCKS: dict[str, Callable[[Client, float], Any]] = {
     "lock": lambda client, timeout: client.lock("/lock", timeout=timeout),
     "layout": lambda client, timeout: client.lock("/lock", timeout=timeout, layout="curator"),
     "election": lambda client, timeout: client.election("/lock", timeout=timeout),
-    "writer": lambda client, timeout: client.lock("/lock", timeout=timeout),
 }
 COUNTERS = dict.fromkeys([*LOCKS, "kazoo", "curator", "queues"], LAST)
 """Next sequence number of the znodes below each root."""
@@ -96,7 +95,7 @@ def test_curator_and_our_lock_exclude_each_other(old_coord: str) -> None:
             for _ in range(2):
                 async with anyio.create_task_group() as tasks, client.lock("/lock", layout="curator") as held:
                     tasks.start_soon(curator_waits, held.znode)
-                    await standing(client, 2)
+                    await wait_for_contenders(client, 2)
                     await anyio.sleep(BRIEF)  # time for Curator to take the lock wrongly
                 with pytest.raises(WaitTimeout):
                     await client.lock("/lock", layout="curator", timeout=BRIEF).acquire()

@@ -26,7 +26,7 @@ from tests.core.raft.texts import append, half, leader, place, save
 ONE, TWO, THREE = MemberId(1), MemberId(2), MemberId(3)
 
 
-def of(*voters: int, outgoing: tuple[int, ...] = (), learners: tuple[int, ...] = ()) -> Configuration:
+def build_configuration(*voters: int, outgoing: tuple[int, ...] = (), learners: tuple[int, ...] = ()) -> Configuration:
     """Return a configuration without addresses."""
     sets = [tuple(MemberId(one) for one in members) for members in (voters, outgoing, learners)]
     return Configuration(sets[0], sets[1], sets[2])
@@ -38,11 +38,11 @@ def entry(text: str, configuration: Configuration) -> EntryBatch:
     return EntryBatch(at.index, 1, at.term, encode_configuration(configuration), True)
 
 
-def brings(prev: str, *carried: EntryBatch, term: int = 1, commit: int = 0, round_: int = 2) -> Append:
+def build_append(prev: str, *carried: EntryBatch, term: int = 1, commit: int = 0, round_: int = 2) -> Append:
     return replace(append(prev, term=term, commit=commit, round_=round_), batches=carried)
 
 
-def acked(raft: Raft, peer: MemberId, match: int, *, round_: int | None = None, now: float = 0.0) -> None:
+def acknowledge(raft: Raft, peer: MemberId, match: int, *, round_: int | None = None, now: float = 0.0) -> None:
     """Deliver an AppendReply; by default for the newest round."""
     assert isinstance(raft.role, Leader)
     confirmed = raft.role.round if round_ is None else Round(round_)
@@ -54,18 +54,18 @@ def established_leader(*voters: int) -> Raft:
     raft = leader(voters=voters)
     for peer in raft.configuration.members:
         if peer != ONE:
-            acked(raft, peer, 1)
+            acknowledge(raft, peer, 1)
     save(raft)
     assert raft.commit_index == 1
     return raft
 
 
-def decides(raft: Raft, index: int, *peers: MemberId) -> list[Configuration]:
+def confirm_and_take_changes(raft: Raft, index: int, *peers: MemberId) -> list[Configuration]:
     """Confirm `index` on the leader's disk and on these peers; return the configurations that the leader appended
     meanwhile."""
     earlier = save(raft).events
     for peer in peers:
-        acked(raft, peer, index)
+        acknowledge(raft, peer, index)
     return [event.configuration for event in [*earlier, *save(raft).events] if isinstance(event, MembersChanged)]
 
 

@@ -28,7 +28,16 @@ from coord.core.raft.messages import (
 )
 from coord.core.raft.ready import QuorumLost
 from coord.core.raft.types import BEFORE_FIRST, Index, Round
-from tests.core.raft.members import acked, brings, decides, entry, established_leader, initial_member, of, stored
+from tests.core.raft.members import (
+    acknowledge,
+    build_append,
+    build_configuration,
+    confirm_and_take_changes,
+    entry,
+    established_leader,
+    initial_member,
+    stored,
+)
 from tests.core.raft.texts import (
     append,
     follower,
@@ -51,10 +60,10 @@ def test_follower_uses_configuration_before_it_is_committed() -> None:
     is committed"."""
     raft = follower("1/1")
 
-    raft.step(ONE, brings("1/1", entry("1/2", of(1, 2, 4))), 0.1)
+    raft.step(ONE, build_append("1/1", entry("1/2", build_configuration(1, 2, 4))), 0.1)
 
     assert raft.commit_index == 0
-    assert raft.configuration == of(1, 2, 4)
+    assert raft.configuration == build_configuration(1, 2, 4)
 
 
 def test_leader_uses_configuration_at_once() -> None:
@@ -62,9 +71,9 @@ def test_leader_uses_configuration_at_once() -> None:
     log."""
     raft = established_leader(1, 2, 3)
 
-    raft.change_members(of(1, 2, 3, learners=(4,)), 0.0)
+    raft.change_members(build_configuration(1, 2, 3, learners=(4,)), 0.0)
 
-    assert raft.configuration == of(1, 2, 3, learners=(4,))
+    assert raft.configuration == build_configuration(1, 2, 3, learners=(4,))
     assert take_messages(raft) == [
         "2: append t1 1/1 [1/2] c1 r2",
         "3: append t1 1/1 [1/2] c1 r2",
@@ -76,20 +85,22 @@ def test_truncation_restores_previous_configuration() -> None:
     """Ongaro's thesis, section 4.1: "a server must be prepared to fall back to the previous configuration in its
     log"."""
     raft = follower("1/1")
-    raft.step(ONE, brings("1/1", entry("1/2", of(1, 2, 3, 4, outgoing=(1, 2, 3)))), 0.1)
-    raft.step(ONE, brings("1/2", entry("1/3", of(1, 2, 3, 4))), 0.1)
+    raft.step(ONE, build_append("1/1", entry("1/2", build_configuration(1, 2, 3, 4, outgoing=(1, 2, 3)))), 0.1)
+    raft.step(ONE, build_append("1/2", entry("1/3", build_configuration(1, 2, 3, 4))), 0.1)
     save(raft)
 
     raft.step(THREE, append("1/1", "2/2", term=2), 0.2)
 
     assert show_log(raft) == "1/1 2/2"
-    assert raft.configuration == of(1, 2, 3)
+    assert raft.configuration == build_configuration(1, 2, 3)
 
 
-@pytest.mark.parametrize("newest", [of(1, 2, 3, learners=(4,)), of(2, 4, 5, outgoing=(1, 2, 3))])
+@pytest.mark.parametrize(
+    "newest", [build_configuration(1, 2, 3, learners=(4,)), build_configuration(2, 4, 5, outgoing=(1, 2, 3))]
+)
 def test_restarted_member_uses_newest_configuration(newest: Configuration) -> None:
     """Committed or not (Raft paper, section 6). The initial configuration no longer counts."""
-    raft = initial_member(stored(entry("1/1", of(1, 2, 3)), entry("1/2", newest)))
+    raft = initial_member(stored(entry("1/1", build_configuration(1, 2, 3)), entry("1/2", newest)))
 
     assert raft.commit_index == 0
     assert raft.configuration == newest
@@ -102,18 +113,22 @@ def test_change_of_voters_starts_with_joint_configuration() -> None:
     """Raft paper, section 6: "the cluster first switches to a transitional configuration we call joint consensus"."""
     raft = established_leader(1, 2, 3)
 
-    raft.change_members(of(1, 4, 5), 0.0)
+    raft.change_members(build_configuration(1, 4, 5), 0.0)
 
-    assert raft.configuration == of(1, 4, 5, outgoing=(1, 2, 3))
+    assert raft.configuration == build_configuration(1, 4, 5, outgoing=(1, 2, 3))
     assert raft.configuration.members == (1, 2, 3, 4, 5)
 
 
 def test_change_of_learners_takes_one_entry() -> None:
     """No joint configuration is needed, because the voters stay the same."""
     raft = established_leader(1, 2, 3)
-    index = raft.change_members(replace(of(1, 2, 3, learners=(4,)), infos=(MemberInfo(FOUR, "h:1"),)), 0.0)
+    index = raft.change_members(
+        replace(build_configuration(1, 2, 3, learners=(4,)), infos=(MemberInfo(FOUR, "h:1"),)), 0.0
+    )
 
-    assert decides(raft, index, TWO) == [raft.configuration]  # the requested configuration, and no further one
+    assert confirm_and_take_changes(raft, index, TWO) == [
+        raft.configuration
+    ]  # the requested configuration, and no further one
     assert raft.commit_index == index
     assert not raft.configuration.is_joint
 
@@ -122,14 +137,14 @@ def test_commit_needs_majority_of_new_voters() -> None:
     """Raft paper, section 6: "agreement (for elections and entry commitment) requires separate majorities from
     both"."""
     raft = established_leader(1, 2, 3)
-    raft.change_members(of(1, 4, 5), 0.0)
+    raft.change_members(build_configuration(1, 4, 5), 0.0)
     save(raft)
 
-    acked(raft, FOUR, 2)
-    acked(raft, FIVE, 2)
+    acknowledge(raft, FOUR, 2)
+    acknowledge(raft, FIVE, 2)
     save(raft)
     assert raft.commit_index == 1
-    acked(raft, THREE, 2)
+    acknowledge(raft, THREE, 2)
     save(raft)
 
     assert raft.commit_index == 2
@@ -138,11 +153,11 @@ def test_commit_needs_majority_of_new_voters() -> None:
 def test_commit_needs_majority_of_old_voters() -> None:
     """A majority of the old voters alone is not enough either."""
     raft = established_leader(1, 2, 3)
-    raft.change_members(of(1, 4, 5), 0.0)
+    raft.change_members(build_configuration(1, 4, 5), 0.0)
     save(raft)
 
-    acked(raft, TWO, 2)
-    acked(raft, THREE, 2)
+    acknowledge(raft, TWO, 2)
+    acknowledge(raft, THREE, 2)
     save(raft)
 
     assert raft.commit_index == 1
@@ -150,7 +165,7 @@ def test_commit_needs_majority_of_old_voters() -> None:
 
 def test_election_needs_both_majorities() -> None:
     """Neither set of voters can elect a leader without the other (Raft paper, section 6)."""
-    raft = initial_member(stored(entry("1/1", of(2, 4, 5, outgoing=(1, 2, 3)))))
+    raft = initial_member(stored(entry("1/1", build_configuration(2, 4, 5, outgoing=(1, 2, 3)))))
     raft.advance_time(1.0)
     assert [line.partition(":")[0] for line in take_messages(raft)] == ["1", "3", "4", "5"]
 
@@ -171,14 +186,14 @@ def test_election_needs_both_majorities() -> None:
 def test_read_needs_both_majorities() -> None:
     """Either set of voters could have another leader otherwise (Ongaro's thesis, section 6.4)."""
     raft = established_leader(1, 2, 3)
-    raft.change_members(of(1, 4, 5), 0.0)
+    raft.change_members(build_configuration(1, 4, 5), 0.0)
     raft.read_index(7, 0.0)
     assert save(raft).reads == []
 
-    acked(raft, FOUR, 0)
-    acked(raft, FIVE, 0)
+    acknowledge(raft, FOUR, 0)
+    acknowledge(raft, FIVE, 0)
     assert save(raft).reads == []
-    acked(raft, TWO, 1)
+    acknowledge(raft, TWO, 1)
 
     assert [read.request for read in save(raft).reads] == [7]
 
@@ -187,10 +202,10 @@ def test_read_needs_both_majorities() -> None:
 def test_check_quorum_needs_both_majorities(heard: tuple[MemberId, ...]) -> None:
     """Ongaro's thesis, section 6.2."""
     raft = established_leader(1, 2, 3)
-    raft.change_members(of(1, 4, 5), 0.0)
+    raft.change_members(build_configuration(1, 4, 5), 0.0)
     save(raft)
     for peer in heard:
-        acked(raft, peer, 1, now=0.4)
+        acknowledge(raft, peer, 1, now=0.4)
 
     raft.advance_time(0.5)
 
@@ -200,14 +215,14 @@ def test_check_quorum_needs_both_majorities(heard: tuple[MemberId, ...]) -> None
 def test_leader_completes_committed_joint_configuration() -> None:
     """Raft paper, section 6: "once C-old,new has been committed", the leader creates an entry with C-new."""
     raft = established_leader(1, 2, 3)
-    index = raft.change_members(of(1, 4, 5), 0.0)
+    index = raft.change_members(build_configuration(1, 4, 5), 0.0)
 
-    assert decides(raft, index, FOUR) == [of(1, 4, 5, outgoing=(1, 2, 3))]
-    assert decides(raft, index, TWO) == [of(1, 4, 5)]
+    assert confirm_and_take_changes(raft, index, FOUR) == [build_configuration(1, 4, 5, outgoing=(1, 2, 3))]
+    assert confirm_and_take_changes(raft, index, TWO) == [build_configuration(1, 4, 5)]
 
-    assert raft.configuration == of(1, 4, 5)
+    assert raft.configuration == build_configuration(1, 4, 5)
     assert raft.commit_index == index
-    acked(raft, FOUR, index + 1)
+    acknowledge(raft, FOUR, index + 1)
     save(raft)
     assert raft.commit_index == index + 1
 
@@ -215,12 +230,12 @@ def test_leader_completes_committed_joint_configuration() -> None:
 def test_later_leader_completes_joint_configuration() -> None:
     """A new leader completes the change, but only when an entry of its own term is committed (Raft paper, sections
     5.4.2 and 6)."""
-    raft = initial_member(stored(entry("1/1", of(2, 4, 5, outgoing=(1, 2, 3)))))
+    raft = initial_member(stored(entry("1/1", build_configuration(2, 4, 5, outgoing=(1, 2, 3)))))
     elect_jointly(raft)
     save(raft)
 
-    assert decides(raft, 1, ONE, FOUR) == []
-    assert decides(raft, 2, ONE, FOUR) == [of(2, 4, 5)]
+    assert confirm_and_take_changes(raft, 1, ONE, FOUR) == []
+    assert confirm_and_take_changes(raft, 2, ONE, FOUR) == [build_configuration(2, 4, 5)]
 
 
 def elect_jointly(raft: Raft) -> None:
@@ -240,12 +255,14 @@ def test_outgoing_voters_keep_their_addresses() -> None:
     address is deleted at once."""
     raft = established_leader(1, 2)
     infos = tuple(MemberInfo(one, f"h{one}:1") for one in (ONE, TWO, THREE))
-    decides(raft, raft.change_members(replace(of(1, 2, learners=(3,)), infos=infos), 0.0), TWO)
+    confirm_and_take_changes(
+        raft, raft.change_members(replace(build_configuration(1, 2, learners=(3,)), infos=infos), 0.0), TWO
+    )
 
-    index = raft.change_members(replace(of(1), infos=infos[:1]), 0.0)
+    index = raft.change_members(replace(build_configuration(1), infos=infos[:1]), 0.0)
 
-    assert raft.configuration == replace(of(1, outgoing=(1, 2)), infos=infos[:2])
-    assert decides(raft, index, TWO)[-1] == replace(of(1), infos=infos[:1])
+    assert raft.configuration == replace(build_configuration(1, outgoing=(1, 2)), infos=infos[:2])
+    assert confirm_and_take_changes(raft, index, TWO)[-1] == replace(build_configuration(1), infos=infos[:1])
 
 
 # One change at a time.
@@ -257,39 +274,39 @@ def test_change_needs_committed_entry_of_own_term() -> None:
     raft = leader("1/1", voters=(1, 2, 3, 4))
 
     with pytest.raises(ChangeUnderWay):
-        raft.change_members(of(1, 2, 3), 0.0)
+        raft.change_members(build_configuration(1, 2, 3), 0.0)
     for peer in (TWO, THREE):
-        acked(raft, peer, 2)
+        acknowledge(raft, peer, 2)
     save(raft)
 
-    raft.change_members(of(1, 2, 3), 0.0)
+    raft.change_members(build_configuration(1, 2, 3), 0.0)
 
 
 def test_leader_refuses_second_change() -> None:
     """The newest configuration must be committed, and must not be joint (Ongaro's thesis, section 4.1)."""
     raft = established_leader(1, 2, 3)
-    index = raft.change_members(of(1, 2), 0.0)
+    index = raft.change_members(build_configuration(1, 2), 0.0)
 
     with pytest.raises(ChangeUnderWay) as caught:
-        raft.change_members(of(1, 2, 3), 0.0)
+        raft.change_members(build_configuration(1, 2, 3), 0.0)
     assert caught.value.membership.index == index
-    decides(raft, index, TWO)
+    confirm_and_take_changes(raft, index, TWO)
     with pytest.raises(ChangeUnderWay):
-        raft.change_members(of(1, 2, 3), 0.0)
-    decides(raft, index + 1, TWO)
+        raft.change_members(build_configuration(1, 2, 3), 0.0)
+    confirm_and_take_changes(raft, index + 1, TWO)
 
-    raft.change_members(of(1, 2, 3), 0.0)
+    raft.change_members(build_configuration(1, 2, 3), 0.0)
 
 
 def test_only_active_leader_changes_members() -> None:
     """The same rule as for proposals."""
     with pytest.raises(CannotPropose):
-        follower("1/1").change_members(of(1, 2), 0.0)
+        follower("1/1").change_members(build_configuration(1, 2), 0.0)
     raft = established_leader(1, 2, 3)
     raft.transfer_leadership(0.0, TWO)
 
     with pytest.raises(CannotPropose):
-        raft.change_members(of(1, 2), 0.0)
+        raft.change_members(build_configuration(1, 2), 0.0)
 
 
 # Learners.
@@ -299,7 +316,7 @@ def test_learner_does_not_become_candidate() -> None:
     """A learner is a non-voting member (Ongaro's thesis, section 4.2.1). It waits, and forgets a leader that is
     silent."""
     raft = follower("1/1", me=2)
-    raft.step(ONE, brings("1/1", entry("1/2", of(1, 3, learners=(2,))), commit=2), 0.1)
+    raft.step(ONE, build_append("1/1", entry("1/2", build_configuration(1, 3, learners=(2,))), commit=2), 0.1)
     save(raft)
 
     for _ in range(5):
@@ -314,12 +331,12 @@ def test_learner_does_not_count_for_majority() -> None:
     """Learners are "not yet counted towards majorities for voting or commitment purposes" (Ongaro's thesis, section
     4.2.1)."""
     raft = established_leader(1, 2, 3)
-    index = raft.change_members(of(1, 2, 3, learners=(4, 5)), 0.0)
+    index = raft.change_members(build_configuration(1, 2, 3, learners=(4, 5)), 0.0)
     raft.read_index(1, 0.0)
     save(raft)
 
-    acked(raft, FOUR, index, now=0.4)
-    acked(raft, FIVE, index, now=0.4)
+    acknowledge(raft, FOUR, index, now=0.4)
+    acknowledge(raft, FIVE, index, now=0.4)
     ready = save(raft)
 
     assert raft.commit_index == 1
@@ -331,7 +348,7 @@ def test_learner_does_not_count_for_majority() -> None:
 def test_learner_votes_for_any_candidate() -> None:
     """It may have become a voter without knowing it yet (Ongaro's thesis, section 4.2.2)."""
     config = Config(member=FOUR, voters=(), incarnation=1)
-    raft = Raft(config, stored(entry("1/1", of(1, 2, 3, learners=(4,)))), 0.0, half)
+    raft = Raft(config, stored(entry("1/1", build_configuration(1, 2, 3, learners=(4,)))), 0.0, half)
 
     raft.step(TWO, RequestVote(Term(3), Index(4), Term(2), transfer=False), 1.0)
 
@@ -352,7 +369,7 @@ def test_member_without_configuration_does_not_vote() -> None:
 
 def test_votes_of_non_voters_do_not_count() -> None:
     """Neither the vote of a learner nor that of a removed member counts."""
-    raft = initial_member(stored(entry("1/1", of(1, 2, 3, learners=(4,)))))
+    raft = initial_member(stored(entry("1/1", build_configuration(1, 2, 3, learners=(4,)))))
     raft.advance_time(1.0)
 
     raft.step(FOUR, PreVoteReply(Term(2), granted=True), 1.0)
@@ -363,7 +380,7 @@ def test_votes_of_non_voters_do_not_count() -> None:
 
 def test_candidate_asks_only_voters() -> None:
     """Neither at the start of an election nor when a connection is established."""
-    raft = initial_member(stored(entry("1/1", of(1, 2, 3, learners=(4,)))))
+    raft = initial_member(stored(entry("1/1", build_configuration(1, 2, 3, learners=(4,)))))
     raft.advance_time(1.0)
     assert [line.partition(":")[0] for line in take_messages(raft)] == ["1", "3"]
 
@@ -375,7 +392,7 @@ def test_candidate_asks_only_voters() -> None:
 def test_learner_ignores_timeout_now() -> None:
     """It lost its vote while the message was in transit."""
     raft = follower("1/1")
-    raft.step(ONE, brings("1/1", entry("1/2", of(1, 3, learners=(2,)))), 0.1)
+    raft.step(ONE, build_append("1/1", entry("1/2", build_configuration(1, 3, learners=(2,)))), 0.1)
 
     raft.step(ONE, TimeoutNow(Term(1)), 0.1)
 
@@ -385,9 +402,9 @@ def test_learner_ignores_timeout_now() -> None:
 def test_leader_transfers_only_to_voter() -> None:
     """The learner has the longer log, but cannot win an election (Ongaro's thesis, section 3.10)."""
     raft = established_leader(1, 2)
-    index = raft.change_members(of(1, 2, learners=(3,)), 0.0)
+    index = raft.change_members(build_configuration(1, 2, learners=(3,)), 0.0)
     save(raft)
-    acked(raft, THREE, index)
+    acknowledge(raft, THREE, index)
     take_messages(raft)
 
     with pytest.raises(AssertionError, match="3 has no vote"):
@@ -405,14 +422,14 @@ def test_leader_transfers_only_to_voter() -> None:
 def test_removed_leader_does_not_count_itself() -> None:
     """Ongaro's thesis, section 4.2.2: "it replicates log entries but does not count itself in majorities"."""
     raft = established_leader(1, 2, 3)
-    index = raft.change_members(of(2, 3), 0.0)
-    decides(raft, index, TWO, THREE)
-    assert raft.configuration == of(2, 3)
+    index = raft.change_members(build_configuration(2, 3), 0.0)
+    confirm_and_take_changes(raft, index, TWO, THREE)
+    assert raft.configuration == build_configuration(2, 3)
 
-    acked(raft, TWO, index + 1)
+    acknowledge(raft, TWO, index + 1)
     save(raft)
     assert raft.commit_index == index
-    acked(raft, THREE, index + 1)
+    acknowledge(raft, THREE, index + 1)
     save(raft)
 
     assert raft.commit_index == index + 1
@@ -422,11 +439,11 @@ def test_removed_leader_steps_down_after_commit() -> None:
     """Raft paper, section 6: "the leader steps down … once it has committed the C-new log entry". The successor starts
     an election at once."""
     raft = established_leader(1, 2, 3)
-    index = raft.change_members(of(2, 3), 0.0)
-    decides(raft, index, TWO, THREE)
+    index = raft.change_members(build_configuration(2, 3), 0.0)
+    confirm_and_take_changes(raft, index, TWO, THREE)
     raft.advance_time(0.1)
     assert raft.is_leader
-    decides(raft, index + 1, TWO, THREE)
+    confirm_and_take_changes(raft, index + 1, TWO, THREE)
 
     raft.advance_time(0.2)
 
@@ -440,9 +457,9 @@ def test_removed_leader_steps_down_after_commit() -> None:
 
 def test_removed_leader_sends_its_last_entries_before_it_steps_down() -> None:
     raft = established_leader(1, 2, 3)
-    index = raft.change_members(of(2, 3), 0.0)
-    decides(raft, index, TWO, THREE)
-    decides(raft, index + 1, TWO, THREE)
+    index = raft.change_members(build_configuration(2, 3), 0.0)
+    confirm_and_take_changes(raft, index, TWO, THREE)
+    confirm_and_take_changes(raft, index + 1, TWO, THREE)
     raft.propose(b"last", 1, 0.2)
 
     raft.advance_time(0.2)
@@ -457,7 +474,7 @@ def test_removed_member_becomes_candidate_until_commit() -> None:
     Random schedules found this case: member 1 leads members 1 and 2, removes itself, and loses the leadership before
     member 2 has that entry. Member 2 needs the vote of member 1, which refuses it because its own log is longer.
     """
-    joint, new = entry("1/1", of(2, outgoing=(1, 2))), entry("1/2", of(2))
+    joint, new = entry("1/1", build_configuration(2, outgoing=(1, 2))), entry("1/2", build_configuration(2))
     raft = initial_member(stored(joint, new), me=ONE)
 
     raft.advance_time(1.0)
@@ -468,7 +485,7 @@ def test_removed_member_becomes_candidate_until_commit() -> None:
     assert raft.is_leader
     save(raft)
     assert raft.commit_index == 0
-    decides(raft, 3, TWO)
+    confirm_and_take_changes(raft, 3, TWO)
     raft.advance_time(raft.next_deadline())
 
     assert raft.commit_index == 3
@@ -481,11 +498,11 @@ def test_removed_member_becomes_candidate_until_commit() -> None:
 def test_leader_ignores_late_answers_of_removed_peer() -> None:
     """The network may deliver them long after the removal."""
     raft = established_leader(1, 2, 3)
-    index = raft.change_members(of(1, 2), 0.0)
-    decides(raft, index, TWO, THREE)
-    decides(raft, index + 1, TWO)
+    index = raft.change_members(build_configuration(1, 2), 0.0)
+    confirm_and_take_changes(raft, index, TWO, THREE)
+    confirm_and_take_changes(raft, index + 1, TWO)
 
-    acked(raft, THREE, index)
+    acknowledge(raft, THREE, index)
     raft.step(THREE, AppendRejected(raft.term, Round(1), Index(1), BEFORE_FIRST, Term(0)), 0.0)
     raft.step(THREE, ReadIndex(raft.term, 1), 0.0)
     raft.peer_lost(THREE, 0.0)
@@ -500,14 +517,14 @@ def test_leader_ignores_answers_of_earlier_membership() -> None:
     """A member that is added again may have another disk: only its answers to this round or a later one refer to that
     disk."""
     raft = established_leader(1, 2, 3)
-    index = raft.change_members(of(1, 2), 0.0)
-    decides(raft, index, TWO)
-    decides(raft, index + 1, TWO)
-    index = raft.change_members(of(1, 2, learners=(3,)), 0.0)
+    index = raft.change_members(build_configuration(1, 2), 0.0)
+    confirm_and_take_changes(raft, index, TWO)
+    confirm_and_take_changes(raft, index + 1, TWO)
+    index = raft.change_members(build_configuration(1, 2, learners=(3,)), 0.0)
     save(raft)
     assert isinstance(raft.role, Leader)
 
-    acked(raft, THREE, 1, round_=1)
+    acknowledge(raft, THREE, 1, round_=1)
     raft.step(THREE, AppendRejected(raft.term, Round(1), Index(1), BEFORE_FIRST, Term(0)), 0.0)
 
     peer = raft.role.progress[THREE]
@@ -517,7 +534,7 @@ def test_leader_ignores_answers_of_earlier_membership() -> None:
 def test_new_member_receives_whole_log() -> None:
     """Its answer to the probe shows that its log is empty."""
     raft = established_leader(1, 2, 3)
-    raft.change_members(of(1, 2, 3, learners=(4,)), 0.0)
+    raft.change_members(build_configuration(1, 2, 3, learners=(4,)), 0.0)
     save(raft)
 
     raft.step(FOUR, AppendRejected(raft.term, Round(2), Index(2), BEFORE_FIRST, Term(0)), 0.0)
@@ -528,8 +545,8 @@ def test_new_member_receives_whole_log() -> None:
 def test_new_member_is_offered_snapshot() -> None:
     """The snapshot contains the configuration too (Raft paper, sections 6 and 7)."""
     raft = established_leader(1, 2, 3)
-    index = raft.change_members(of(1, 2, 3, learners=(4,)), 0.0)
-    decides(raft, index, TWO)
+    index = raft.change_members(build_configuration(1, 2, 3, learners=(4,)), 0.0)
+    confirm_and_take_changes(raft, index, TWO)
     raft.snapshot_saved(place("1/2"))
     raft.compact(Index(2))
     take_messages(raft)

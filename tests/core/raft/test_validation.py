@@ -24,7 +24,7 @@ from coord.core.raft.messages import (
 )
 from coord.core.raft.types import MAX_NUMBER, Index, LogId, Round, Term
 from coord.core.raft.validation import MAX_TERM_JUMP
-from tests.core.raft.members import of
+from tests.core.raft.members import build_configuration
 from tests.core.raft.texts import append, elect, follower, leader, member, save
 from tests.server.peers.frames import transmitted
 
@@ -44,7 +44,7 @@ def appends(draw: st.DrawFn) -> Append:
     for _ in range(draw(st.integers(0, 4))):
         last_term = max(1, last_term + draw(st.sampled_from([0, 0, 0, 1])))
         is_configuration = draw(st.integers(0, 9)) == 0
-        data = encode_configuration(of(1, 2)) if is_configuration else b"run"
+        data = encode_configuration(build_configuration(1, 2)) if is_configuration else b"run"
         count = 1 if is_configuration else draw(st.integers(1, 3))
         runs.append(EntryBatch(Index(last + 1), count, Term(last_term), data, is_configuration))
         last = runs[-1].last

@@ -28,8 +28,6 @@ from coord.core.raft.messages import (
 from coord.core.raft.ready import Ready
 from coord.core.raft.types import Round
 
-TRIO = (MemberId(1), MemberId(2), MemberId(3))
-
 
 def run(text: str) -> EntryBatch:
     """Return the entry batch for a text such as "2/3-5"."""

@@ -9,7 +9,8 @@ from coord_protocol.errors import Code
 from coord_protocol.extensions import EXTENSIONS_VERSION, CrdtRequest, CrdtResponse
 from coord_protocol.numbering import FIRST_NUMBERED_XID, TRAILER, WriteNumber
 from coord_protocol.requests import OpCode
-from tests.core.crdt_subtrees import ADD_ONE, crdt_world, joined, read_merged_values, reconnected
+from tests.core.crdt_subtrees import ADD_ONE, crdt_world, heal_partition, read_merged_values
+from tests.core.users import connected
 from tests.core.world import Client
 
 NUMBER = WriteNumber(number=1, acknowledged=0, connection=1, is_sent_again=False)
@@ -23,10 +24,10 @@ def add_with_numbered_write(client: Client) -> None:
 @pytest.mark.parametrize("padding", range(7))
 def test_client_cannot_choose_the_id_of_a_numbered_write(padding: int) -> None:
     world = crdt_world("counter", size=1)
-    victim = joined(world, 1, version=EXTENSIONS_VERSION)
+    victim = connected(world, 1, version=EXTENSIONS_VERSION)
     forged_id = struct.pack(">qi", victim.connection.caller.session, NUMBER.connection) + bytes(padding)
     forgery = CrdtRequest("/m/other", b"+1", client=forged_id, number=NUMBER.number, first=0, seen=None)
-    joined(world, 1).call(OpCode.CRDT, forgery, CrdtResponse)
+    connected(world, 1).call(OpCode.CRDT, forgery, CrdtResponse)
     world.pass_time(1.5)
 
     add_with_numbered_write(victim)
@@ -47,6 +48,6 @@ def test_read_only_clients_with_the_same_session_id_keep_their_additions() -> No
         add_with_numbered_write(client)
     assert len(sessions) == 1
 
-    reconnected(world)
+    heal_partition(world)
 
     assert read_merged_values(world) == {b"2"}
