@@ -28,6 +28,8 @@ MASKED: Final = {
     "What `auth` stands for in an ACL are identities, too",
     "what the root says": "it is shared by all sequences that ran before",
     "events of a session that is closed are sorted": "ZooKeeper deletes its ephemerals in no order (a hash set)",
+    "a ping amid pipelined requests": "coord may answer it before earlier requests, and with the zxid 0; that it is "
+    "answered once, successfully, and before later requests is checked",
     "passwords": "coord's cannot be computed from the session id",
 }
 

@@ -59,6 +59,8 @@ class Waiting(NamedTuple):
     is_told: bool = True
     is_of_root: bool = False
     """Whether the request refers to the root of the whole tree, not that of the sequence."""
+    is_pipelined_ping: bool = False
+    """Whether the request is a ping that is sent together with other requests."""
 
 
 @dataclass
@@ -239,7 +241,12 @@ class Player:
         xid = _XIDS.get(step.opcode, client.xid) if step.xid is None else step.xid
         body = encode(step.body, self.masks.root)
         client.wire.send(frame(REQUEST_HEADER.pack(xid, step.opcode) + body))
-        client.waiting.append(Waiting(self.number, step.opcode, xid, is_of_root=_is_of_root(step.body)))
+        is_pipelined_ping = step.opcode == OpCode.PING and (step.flows or bool(client.waiting))
+        client.waiting.append(
+            Waiting(
+                self.number, step.opcode, xid, is_of_root=_is_of_root(step.body), is_pipelined_ping=is_pipelined_ping
+            )
+        )
 
     def _settle_all(self) -> None:
         busy = self.busy
@@ -270,6 +277,8 @@ class Player:
         body = answer[REPLY_HEADER.size :]
         if xid == NOTIFICATION_XID:
             self._record_line(client, self.masks.event(body))
+            return
+        if take_pipelined_ping(client.waiting, answer):
             return
         waiting = client.waiting.popleft()
         if zxid > 0:
@@ -310,6 +319,24 @@ _WRITES: Final = frozenset(
         OpCode.CLOSE_SESSION,
     }
 )
+
+
+def take_pipelined_ping(waiting: deque[Waiting], answer: bytes) -> bool:
+    """If `answer` is the successful reply to a pipelined ping, remove that ping from `waiting` and return True.
+
+    Such a reply is not recorded, because it may come early and without a zxid (`known.MASKED`). A reply that is late,
+    missing, repeated or unsuccessful still shows as a difference.
+    """
+    xid, _, code = REPLY_HEADER.unpack_from(answer)
+    if xid != PING_XID or code != Code.OK or len(answer) != REPLY_HEADER.size:
+        return False
+    for request in waiting:
+        if request.is_pipelined_ping:
+            waiting.remove(request)
+            return True
+        if request.xid == PING_XID:
+            return False  # the reply may belong to this earlier request
+    return False
 
 
 def encode(body: Body, root: str) -> bytes:
