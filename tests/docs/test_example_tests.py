@@ -30,7 +30,7 @@ def test_instructions_work(name: str, summary: str, install: Callable[[str], Env
 
     _, output = run(command.split(), install(" ".join([installation, *missing])), example.parent)
 
-    assert re.search(f"= {summary} in ", output), output
+    assert re.search(f"= {summary} in ", output), output  # a warning would appear in this line too
     assert all("unfenced" in failure for failure in re.findall(r"FAILED (\S+)", output))
     if example.parent.name == "testing":
         assert missing == [], "the README installs what these examples need"

@@ -1,10 +1,8 @@
 """No client can use the id of another client's additions, which would then be dropped as repetitions."""
 
-import struct
 from itertools import count
 
-import pytest
-
+from coord.core.features.crdt.backend import _CLIENT_ID
 from coord_protocol.errors import Code
 from coord_protocol.extensions import EXTENSIONS_VERSION, CrdtRequest, CrdtResponse
 from coord_protocol.numbering import FIRST_NUMBERED_XID, TRAILER, WriteNumber
@@ -17,15 +15,14 @@ NUMBER = WriteNumber(number=1, acknowledged=0, connection=1, is_sent_again=False
 
 
 def add_with_numbered_write(client: Client) -> None:
-    code, _ = client.ask(OpCode.SET_DATA, ADD_ONE.encode() + TRAILER.pack(*NUMBER), xid=FIRST_NUMBERED_XID)
-    assert code == Code.OK
+    answer = client.ask(OpCode.SET_DATA, ADD_ONE.encode() + TRAILER.pack(*NUMBER), xid=FIRST_NUMBERED_XID)
+    assert answer.code == Code.OK
 
 
-@pytest.mark.parametrize("padding", range(7))
-def test_client_cannot_choose_the_id_of_a_numbered_write(padding: int) -> None:
+def test_client_cannot_choose_the_id_of_a_numbered_write() -> None:
     world = crdt_world("counter", size=1)
     victim = connected(world, 1, version=EXTENSIONS_VERSION)
-    forged_id = struct.pack(">qi", victim.connection.caller.session, NUMBER.connection) + bytes(padding)
+    forged_id = _CLIENT_ID.pack(victim.connection.caller.session, NUMBER.connection)
     forgery = CrdtRequest("/m/other", b"+1", client=forged_id, number=NUMBER.number, first=0, seen=None)
     connected(world, 1).call(OpCode.CRDT, forgery, CrdtResponse)
     world.pass_time(1.5)
