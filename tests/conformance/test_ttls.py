@@ -12,8 +12,7 @@ from tests.core.audit_records import take_lines
 
 
 def put(client: Session, path: str, data: bytes) -> int:
-    code, _ = client.ask(OpCode.PUT_TTL, PutTTLRequest(path, data, OPEN, 60_000))
-    return code
+    return client.ask(OpCode.PUT_TTL, PutTTLRequest(path, data, OPEN, 60_000)).code
 
 
 def test_put_is_audited_and_obeys_quotas_and_full_disks(kind: Kind) -> None:

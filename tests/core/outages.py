@@ -3,14 +3,14 @@
 from coord.core.frontend.sessions.deadlines import OUTAGE_ELECTION_TIMEOUTS
 from coord.core.raft.types import MemberId
 from coord.core.state.znodes.acl import OPEN
-from coord_protocol.requests import CreateRequest, CreateResponse, OpCode
+from coord_protocol.requests import CreateMode, CreateRequest, CreateResponse, OpCode
 from tests.core.world import Client, World
 
 ELECTION = 0.5  # seconds, as in `World`
 SILENCE = 2 * ELECTION  # seconds after which followers elect another leader, at the latest
 
 
-def write(world: World, path: str, data: bytes = b"", flags: int = 0, member: int = 1) -> Client:
+def write(world: World, path: str, data: bytes = b"", flags: int = CreateMode.PERSISTENT, member: int = 1) -> Client:
     client = world.client(member)
     assert client.connect().session_id
     client.call(OpCode.CREATE, CreateRequest(path, data, OPEN, flags), CreateResponse)

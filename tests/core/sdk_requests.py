@@ -26,7 +26,7 @@ def multi(*operations: tuple[OpCode, Record]) -> Request:
 
 
 def ensuring(path: str) -> tuple[OpCode, Record]:
-    return OpCode.ENSURE_PATH, EnsurePathRequest(path, b"", OPEN, CreateMode.PERSISTENT, 0)
+    return OpCode.ENSURE_PATH, EnsurePathRequest(path, b"", OPEN, CreateMode.PERSISTENT, ttl_ms=0)
 
 
 def putting(directory: str, data: bytes = b"job") -> tuple[OpCode, Record]:
@@ -60,7 +60,8 @@ def taking_over(lock: str = "/lock", owner: str = "job") -> tuple[OpCode, Record
 
 
 def creating_key(lock: str = "/lock", owner: str = "job", path: str = "/key") -> tuple[OpCode, Record]:
-    return OpCode.CREATE_WITH_LEASE, CreateWithLeaseRequest(path, b"", OPEN, False, lock, owner, ANY_TOKEN)
+    request = CreateWithLeaseRequest(path, b"", OPEN, is_sequential=False, lock=lock, owner=owner, token=ANY_TOKEN)
+    return OpCode.CREATE_WITH_LEASE, request
 
 
 def acquire_lease(client: Client, lock: str = "/lock", owner: str = "job", ttl_ms: int = 60_000) -> int:

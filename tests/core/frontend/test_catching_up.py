@@ -13,7 +13,7 @@ from coord.core.replica.environment import Environment
 from coord.core.replica.replica import Replica
 from coord.server.monitoring.statistics import Mode
 from coord.server.statistics_collector import MAX_WRITE_WAIT, _determine_mode, why_not_ready
-from coord_protocol.requests import DeleteRequest, OpCode
+from coord_protocol.requests import ANY_VERSION, DeleteRequest, OpCode
 from tests.core.outages import write
 from tests.core.world import World
 
@@ -148,7 +148,7 @@ def test_member_with_slow_writes_still_reports_its_role(world: World) -> None:
     client = write(world, "/slow", member=MEMBER)
     world.unheard.add(MEMBER)
 
-    client.request(OpCode.DELETE, DeleteRequest("/slow", -1))
+    client.request(OpCode.DELETE, DeleteRequest("/slow", ANY_VERSION))
     world.pass_time(MAX_WRITE_WAIT + 1, step=0.1)
 
     assert "a write has waited" in why_not_ready(world.replicas[MEMBER])

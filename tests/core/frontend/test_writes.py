@@ -12,8 +12,8 @@ from coord.core.frontend.request import BODY, Caller
 from coord.core.state.log import commands
 from coord_protocol.errors import MarshallingError
 from coord_protocol.frames import REQUEST_HEADER
-from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
-from coord_protocol.requests import CreateRequest, DeleteRequest, OpCode, SetDataRequest
+from coord_protocol.records import OPEN_ACL_UNSAFE, READ_ACL_UNSAFE
+from coord_protocol.requests import CreateMode, CreateRequest, DeleteRequest, OpCode, SetDataRequest
 from tests.core.state import make
 
 LENGTHS = st.one_of(st.none(), st.integers(-30, 30), st.integers(-(2**31), 2**31 - 1))
@@ -31,7 +31,12 @@ def command_of(opcode: OpCode, frame: bytes) -> bytes | None:
         create = CreateRequest.decode(frame, BODY)
     except MarshallingError:
         return None
-    mode = create.flags if create.flags < 4 else 0 if create.flags == 4 else commands.NO_SUCH_MODE
+    if create.flags < CreateMode.CONTAINER:
+        mode = create.flags
+    elif create.flags == CreateMode.CONTAINER:
+        mode = CreateMode.PERSISTENT
+    else:
+        mode = commands.NO_SUCH_MODE
     return make.create(7, 8, create.path, create.data, create.acl, mode)
 
 
@@ -39,7 +44,7 @@ def rest_of(opcode: OpCode, number: int, is_open: bool) -> bytes:
     """Return the fields after the data: the ACL of a create, then flags or version."""
     if opcode is not OpCode.CREATE:
         return struct.pack(">i", number)
-    acl = OPEN_ACL_UNSAFE if is_open else (ACL(1, "world", "anyone"),)
+    acl = OPEN_ACL_UNSAFE if is_open else READ_ACL_UNSAFE
     return CreateRequest("", b"", acl, number).encode()[8:]
 
 

@@ -355,7 +355,8 @@ class Cluster:
         self.witness.applied(raft, committed)
         if committed:
             member.applied = committed[-1].last
-        assert (member.applied < raft.commit_index) <= (raft.next_deadline() <= self.clock(raft.member))
+        if member.applied < raft.commit_index:
+            assert raft.next_deadline() <= self.clock(raft.member), "unapplied entries need another turn at once"
 
     # State.
 

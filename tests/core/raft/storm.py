@@ -368,7 +368,8 @@ class Storm:
             case "remove" if len(voters) > 1:
                 voters.remove(rng.choice(sorted(voters)))
             case "demote" if len(voters) > 1:
-                learners.add(demoted := rng.choice(sorted(voters)))
+                demoted = rng.choice(sorted(voters))
+                learners.add(demoted)
                 voters.remove(demoted)
             case "replace":
                 voters -= set(rng.sample(sorted(voters), min(2, len(voters))))
@@ -400,11 +401,13 @@ class Storm:
         chosen: list[MemberId] = []
         for _ in range(count):
             if outside and (self.rng.random() < 0.5 or len(self.members) >= MAX_MEMBERS):
-                chosen.append(member := outside.pop(self.rng.randrange(len(outside))))
+                member = outside.pop(self.rng.randrange(len(outside)))
+                chosen.append(member)
                 if member in self.stopped:
                     self.restart(member)
             elif len(self.members) < MAX_MEMBERS:
-                chosen.append(member := self.cluster.join())
+                member = self.cluster.join()
+                chosen.append(member)
                 self._admit(member)
                 self._greet(member)
         return chosen

@@ -106,7 +106,8 @@ def test_state_machine_safety() -> None:
     """No member applies other entries than the others, or skips an entry, or applies an entry before it is committed
     (Raft paper, figure 3)."""
     first = committed(leader(), 1)
-    witness = watching(first, other := committed(follower("1/1"), 1))
+    other = committed(follower("1/1"), 1)
+    witness = watching(first, other)
     disks = {number: Stored(disk("", 1).hard_state, first.log.batches) for number in (ONE, TWO, THREE)}
     witness.check(first, disks)
 

@@ -52,6 +52,12 @@ from tests.core.raft.texts import (
 
 ONE, TWO, THREE, FOUR, FIVE, SIX, SEVEN = (MemberId(number) for number in range(1, 8))
 
+
+def take_recipients(raft: Raft) -> list[str]:
+    """Take the outgoing messages, and return the recipient of each."""
+    return [line.partition(":")[0] for line in take_messages(raft)]
+
+
 # When a configuration takes effect.
 
 
@@ -122,13 +128,11 @@ def test_change_of_voters_starts_with_joint_configuration() -> None:
 def test_change_of_learners_takes_one_entry() -> None:
     """No joint configuration is needed, because the voters stay the same."""
     raft = established_leader(1, 2, 3)
-    index = raft.change_members(
-        replace(build_configuration(1, 2, 3, learners=(4,)), infos=(MemberInfo(FOUR, "h:1"),)), 0.0
-    )
+    with_learner = replace(build_configuration(1, 2, 3, learners=(4,)), infos=(MemberInfo(FOUR, "h:1"),))
+    index = raft.change_members(with_learner, 0.0)
 
-    assert confirm_and_take_changes(raft, index, TWO) == [
-        raft.configuration
-    ]  # the requested configuration, and no further one
+    # The leader appends the requested configuration, and no further one.
+    assert confirm_and_take_changes(raft, index, TWO) == [raft.configuration]
     assert raft.commit_index == index
     assert not raft.configuration.is_joint
 
@@ -140,11 +144,11 @@ def test_commit_needs_majority_of_new_voters() -> None:
     raft.change_members(build_configuration(1, 4, 5), 0.0)
     save(raft)
 
-    acknowledge(raft, FOUR, 2)
-    acknowledge(raft, FIVE, 2)
+    acknowledge(raft, FOUR, match=2)
+    acknowledge(raft, FIVE, match=2)
     save(raft)
     assert raft.commit_index == 1
-    acknowledge(raft, THREE, 2)
+    acknowledge(raft, THREE, match=2)
     save(raft)
 
     assert raft.commit_index == 2
@@ -156,8 +160,8 @@ def test_commit_needs_majority_of_old_voters() -> None:
     raft.change_members(build_configuration(1, 4, 5), 0.0)
     save(raft)
 
-    acknowledge(raft, TWO, 2)
-    acknowledge(raft, THREE, 2)
+    acknowledge(raft, TWO, match=2)
+    acknowledge(raft, THREE, match=2)
     save(raft)
 
     assert raft.commit_index == 1
@@ -167,7 +171,7 @@ def test_election_needs_both_majorities() -> None:
     """Neither set of voters can elect a leader without the other (Raft paper, section 6)."""
     raft = initial_member(stored(entry("1/1", build_configuration(2, 4, 5, outgoing=(1, 2, 3)))))
     raft.advance_time(1.0)
-    assert [line.partition(":")[0] for line in take_messages(raft)] == ["1", "3", "4", "5"]
+    assert take_recipients(raft) == ["1", "3", "4", "5"]
 
     for voter in (FOUR, FIVE):
         raft.step(voter, PreVoteReply(Term(2), granted=True), 1.0)
@@ -187,13 +191,13 @@ def test_read_needs_both_majorities() -> None:
     """Either set of voters could have another leader otherwise (Ongaro's thesis, section 6.4)."""
     raft = established_leader(1, 2, 3)
     raft.change_members(build_configuration(1, 4, 5), 0.0)
-    raft.read_index(7, 0.0)
+    raft.read_index(request=7, now=0.0)
     assert save(raft).reads == []
 
-    acknowledge(raft, FOUR, 0)
-    acknowledge(raft, FIVE, 0)
+    acknowledge(raft, FOUR, match=0)
+    acknowledge(raft, FIVE, match=0)
     assert save(raft).reads == []
-    acknowledge(raft, TWO, 1)
+    acknowledge(raft, TWO, match=1)
 
     assert [read.request for read in save(raft).reads] == [7]
 
@@ -205,7 +209,7 @@ def test_check_quorum_needs_both_majorities(heard: tuple[MemberId, ...]) -> None
     raft.change_members(build_configuration(1, 4, 5), 0.0)
     save(raft)
     for peer in heard:
-        acknowledge(raft, peer, 1, now=0.4)
+        acknowledge(raft, peer, match=1, now=0.4)
 
     raft.advance_time(0.5)
 
@@ -255,9 +259,8 @@ def test_outgoing_voters_keep_their_addresses() -> None:
     address is deleted at once."""
     raft = established_leader(1, 2)
     infos = tuple(MemberInfo(one, f"h{one}:1") for one in (ONE, TWO, THREE))
-    confirm_and_take_changes(
-        raft, raft.change_members(replace(build_configuration(1, 2, learners=(3,)), infos=infos), 0.0), TWO
-    )
+    index = raft.change_members(replace(build_configuration(1, 2, learners=(3,)), infos=infos), 0.0)
+    confirm_and_take_changes(raft, index, TWO)
 
     index = raft.change_members(replace(build_configuration(1), infos=infos[:1]), 0.0)
 
@@ -276,7 +279,7 @@ def test_change_needs_committed_entry_of_own_term() -> None:
     with pytest.raises(ChangeUnderWay):
         raft.change_members(build_configuration(1, 2, 3), 0.0)
     for peer in (TWO, THREE):
-        acknowledge(raft, peer, 2)
+        acknowledge(raft, peer, match=2)
     save(raft)
 
     raft.change_members(build_configuration(1, 2, 3), 0.0)
@@ -332,7 +335,7 @@ def test_learner_does_not_count_for_majority() -> None:
     4.2.1)."""
     raft = established_leader(1, 2, 3)
     index = raft.change_members(build_configuration(1, 2, 3, learners=(4, 5)), 0.0)
-    raft.read_index(1, 0.0)
+    raft.read_index(request=1, now=0.0)
     save(raft)
 
     acknowledge(raft, FOUR, index, now=0.4)
@@ -382,7 +385,7 @@ def test_candidate_asks_only_voters() -> None:
     """Neither at the start of an election nor when a connection is established."""
     raft = initial_member(stored(entry("1/1", build_configuration(1, 2, 3, learners=(4,)))))
     raft.advance_time(1.0)
-    assert [line.partition(":")[0] for line in take_messages(raft)] == ["1", "3"]
+    assert take_recipients(raft) == ["1", "3"]
 
     raft.peer_up(FOUR, 1.0)
 
@@ -474,7 +477,8 @@ def test_removed_member_becomes_candidate_until_commit() -> None:
     Random schedules found this case: member 1 leads members 1 and 2, removes itself, and loses the leadership before
     member 2 has that entry. Member 2 needs the vote of member 1, which refuses it because its own log is longer.
     """
-    joint, new = entry("1/1", build_configuration(2, outgoing=(1, 2))), entry("1/2", build_configuration(2))
+    joint = entry("1/1", build_configuration(2, outgoing=(1, 2)))
+    new = entry("1/2", build_configuration(2))
     raft = initial_member(stored(joint, new), me=ONE)
 
     raft.advance_time(1.0)
@@ -524,7 +528,7 @@ def test_leader_ignores_answers_of_earlier_membership() -> None:
     save(raft)
     assert isinstance(raft.role, Leader)
 
-    acknowledge(raft, THREE, 1, round_=1)
+    acknowledge(raft, THREE, match=1, round_=1)
     raft.step(THREE, AppendRejected(raft.term, Round(1), Index(1), BEFORE_FIRST, Term(0)), 0.0)
 
     peer = raft.role.progress[THREE]

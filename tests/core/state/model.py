@@ -14,8 +14,11 @@ from coord_protocol.errors import Code
 from coord_protocol.records import EventType
 
 READ, WRITE, CREATE, DELETE, ADMIN = 1, 2, 4, 8, 16
+ALL = READ | WRITE | CREATE | DELETE | ADMIN
+PERSISTENT, EPHEMERAL, SEQUENTIAL, EPHEMERAL_SEQUENTIAL, CONTAINER, TTL, SEQUENTIAL_TTL = range(7)
+ANY_VERSION: Final = -1
 SYSTEM: Final = ["/", "/zookeeper", "/zookeeper/config", "/zookeeper/ext", "/zookeeper/quota"]
-OPEN: Final = [(31, "world", "anyone")]
+OPEN: Final = [(ALL, "world", "anyone")]
 QUOTAS: Final = "/zookeeper/quota"
 QUOTA_NAMES: Final = ("zookeeper_limits", "zookeeper_stats")
 AUTOMATIC: Final = -2
@@ -310,10 +313,10 @@ class Model:
         vertices = self.state.vertices
         if mode not in range(7):
             return Code.BAD_ARGUMENTS
-        ttl = {4: 0, 5: ttl_ms, 6: ttl_ms}.get(mode)
-        if mode in (5, 6) and not 1 <= ttl_ms < 2**40:
+        ttl = {CONTAINER: 0, TTL: ttl_ms, SEQUENTIAL_TTL: ttl_ms}.get(mode)
+        if mode in (TTL, SEQUENTIAL_TTL) and not 1 <= ttl_ms < 2**40:
             return Code.BAD_ARGUMENTS
-        owner = (lease or session) if mode in (1, 3) else None
+        owner = (lease or session) if mode in (EPHEMERAL, EPHEMERAL_SEQUENTIAL) else None
         if "/" not in path or "\0" in path:
             return Code.BAD_ARGUMENTS
         stored = fix_up(acl, session.identities)
@@ -325,7 +328,7 @@ class Model:
             return Code.NO_NODE
         if not may(parent.acl, CREATE, session.identities):
             return Code.NO_AUTH
-        if mode in (2, 3, 6):
+        if mode in (SEQUENTIAL, EPHEMERAL_SEQUENTIAL, SEQUENTIAL_TTL):
             path += f"{parent.creates:010}"
         if not is_path(path):
             return Code.BAD_ARGUMENTS
@@ -368,7 +371,7 @@ class Model:
             return Code.NO_AUTH
         if path not in vertices:
             return Code.NO_NODE
-        if version not in (-1, vertices[path].version):
+        if version not in (ANY_VERSION, vertices[path].version):
             return Code.BAD_VERSION
         if self.children(path):
             return Code.NOT_EMPTY
@@ -403,7 +406,7 @@ class Model:
         growth = len(data or b"") - len(vertex.data or b"")
         if self._is_too_much(path, 0, growth):
             return Code.QUOTA_EXCEEDED
-        if version not in (-1, vertex.version):
+        if version not in (ANY_VERSION, vertex.version):
             return Code.BAD_VERSION
         vertex.data, vertex.mzxid, vertex.mtime, vertex.renewed = data, self.zxid, self.wall, self.clock
         vertex.version += 1
@@ -498,7 +501,7 @@ class Model:
             return Code.NO_AUTH
         if path.startswith("/zookeeper") and not may(self.state.vertices["/"].acl, ADMIN, session.identities):
             return Code.NO_AUTH
-        if version not in (-1, vertex.aversion):
+        if version not in (ANY_VERSION, vertex.aversion):
             return Code.BAD_VERSION
         vertex.acl = stored
         vertex.aversion += 1
@@ -512,7 +515,7 @@ class Model:
             return Code.NO_NODE
         if not may(vertex.acl, READ, session.identities):
             return Code.NO_AUTH
-        return ("done",) if version in (-1, vertex.version) else Code.BAD_VERSION
+        return ("done",) if version in (ANY_VERSION, vertex.version) else Code.BAD_VERSION
 
     def _multi(self, session: Lease, operations: list[tuple[Any, ...]]) -> Result:
         before = copy.deepcopy(self.state)

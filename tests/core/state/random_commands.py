@@ -11,21 +11,34 @@ from typing import Any, TypeVar
 
 from coord.core.state.log import command_bodies as bodies
 from coord_protocol.paths import parent_of
+from coord_protocol.records import Permission
+from coord_protocol.requests import ANY_VERSION
 from tests.core.state import make
 from tests.core.state.model import QUOTAS, SYSTEM, Model
+from tests.core.state.world import (
+    CONTAINER,
+    EPHEMERAL,
+    EPHEMERAL_SEQUENTIAL,
+    PERSISTENT,
+    SEQUENTIAL,
+    SEQUENTIAL_TTL,
+    TTL,
+)
 
 Command = tuple[Any, ...]
 T = TypeVar("T")
 
 BAD_PATHS = ["/", "/zookeeper/quota", "/a/", "//a", "a", "/a/..", "/a/\0", "/none/a", "/none"]
-OPEN = [(31, "world", "anyone")]
+USUAL_MODES = [PERSISTENT] * 3 + [EPHEMERAL] * 2 + [SEQUENTIAL, EPHEMERAL_SEQUENTIAL, CONTAINER, TTL, SEQUENTIAL_TTL]
+UNKNOWN_MODE = 9
+OPEN: list[tuple[int, str, str]] = [(Permission.ALL, "world", "anyone")]
 LOCKS = ["/lock-1", "/lock-2"]
 OWNERS = ["ann", "bob"]
-ODD_ACLS = [
-    [(1, "world", "anyone"), (31, "digest", "bob:hash")],
-    [(31, "auth", ""), (4, "world", "anyone")],
-    [(31, "ip", "10.0.0.0/8"), (31, "ip", "10.0.0.0/8")],
-    [(31, "nonsense", "")],
+ODD_ACLS: list[list[tuple[int, str, str]]] = [
+    [(Permission.READ, "world", "anyone"), (Permission.ALL, "digest", "bob:hash")],
+    [(Permission.ALL, "auth", ""), (Permission.CREATE, "world", "anyone")],
+    [(Permission.ALL, "ip", "10.0.0.0/8"), (Permission.ALL, "ip", "10.0.0.0/8")],
+    [(Permission.ALL, "nonsense", "")],
     [],
 ]
 _BODIES: dict[str, type[bodies.Body]] = {
@@ -116,9 +129,9 @@ class RandomCommands:
         session = self._session()
         match name:
             case "create":
-                mode = self._pick([0, 0, 0, 1, 1, 2, 3, 4, 5, 6]) if self._is_usual() else self._pick([5, 9])
+                mode: int = self._pick(USUAL_MODES) if self._is_usual() else self._pick([TTL, UNKNOWN_MODE])
                 ttl_ms = 0
-                if mode > 4 and self._is_usual():
+                if mode in (TTL, SEQUENTIAL_TTL, UNKNOWN_MODE) and self._is_usual():
                     ttl_ms = self._pick([1, 2_000, 2**40 - 1])
                 path = self._new()
                 data = self._data_for(path)
@@ -185,7 +198,7 @@ class RandomCommands:
         return OPEN if self._random.randrange(8) else self._pick(ODD_ACLS)
 
     def _version(self) -> int:
-        return self._pick([-1, -1, 0]) if self._is_usual() else self._pick([1, 2, -2])
+        return self._pick([ANY_VERSION, ANY_VERSION, 0]) if self._is_usual() else self._pick([1, 2, -2])
 
     def _is_usual(self) -> bool:
         return self._random.randrange(20) > 0

@@ -9,7 +9,7 @@ from coord_protocol.extensions import ANY_ZXID, MAX_CHECKED_CHILDREN
 from coord_protocol.records import ACL, Permission
 from coord_protocol.requests import ANY_VERSION
 from tests.core.state import make
-from tests.core.state.world import MachineWorld, creating, setting
+from tests.core.state.world import PERSISTENT, MachineWorld, creating, setting
 
 
 def checking(path: str, pzxid: int = ANY_ZXID, **mzxids: int) -> bytes:
@@ -51,14 +51,15 @@ def test_zxids_of_a_missing_znode_are_zero() -> None:
 
 def test_check_tells_nothing_about_an_unreadable_znode() -> None:
     client = MachineWorld().session()
-    client.multi(make.create(0, 0, "/a", b"", [ACL(Permission.WRITE, "world", "anyone")], 0))
+    client.multi(make.create(0, 0, "/a", b"", [ACL(Permission.WRITE, "world", "anyone")], PERSISTENT))
 
     assert client.multi(checking("/", a=1)) == client.multi(checking("/a", b=0)) == MultiFailed(0, Code.NO_AUTH, 1)
 
 
 def test_check_tells_nothing_about_the_children_of_an_unreadable_child() -> None:
     client = MachineWorld().session()
-    client.multi(make.create(0, 0, "/a", b"", [ACL(Permission.CREATE, "world", "anyone")], 0), creating("/a/b"))
+    create_only = [ACL(Permission.CREATE, "world", "anyone")]
+    client.multi(make.create(0, 0, "/a", b"", create_only, PERSISTENT), creating("/a/b"))
 
     assert client.multi(checking("/", **{"a/b": 0})) == MultiFailed(0, Code.BAD_ARGUMENTS, 1)
 

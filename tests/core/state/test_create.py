@@ -8,6 +8,7 @@ from coord.core.state.outcomes import Created, Outcome
 from coord.core.state.znodes.znode import NEAR_OVERFLOW
 from coord_protocol.errors import Code
 from coord_protocol.paths import MAX_DEPTH, MAX_PATH_LENGTH
+from coord_protocol.records import Permission
 from tests.core.state.world import (
     EPHEMERAL,
     EPHEMERAL_SEQUENTIAL,
@@ -17,8 +18,8 @@ from tests.core.state.world import (
     MachineWorld,
 )
 
-NO_ACCESS: AclList = ((31, "digest", "stranger:x"),)
-INVALID: AclList = ((31, "no-such-scheme", "x"),)
+NO_ACCESS: AclList = ((Permission.ALL, "digest", "stranger:x"),)
+INVALID: AclList = ((Permission.ALL, "no-such-scheme", "x"),)
 
 
 @pytest.fixture
@@ -123,7 +124,7 @@ def test_invalid_acl_is_reported_before_missing_parent(client: Client) -> None:
 
 def test_missing_permission_is_reported_before_invalid_name(client: Client) -> None:
     """The missing permission is also reported before an existing znode."""
-    client.create("/p", acl=((1, "world", "anyone"),))
+    client.create("/p", acl=((Permission.READ, "world", "anyone"),))
 
     assert client.create("/p/a") == Code.NO_AUTH
     assert client.create("/p/") == Code.NO_AUTH
@@ -131,7 +132,7 @@ def test_missing_permission_is_reported_before_invalid_name(client: Client) -> N
 
 def test_create_needs_only_create_permission_on_parent(client: Client) -> None:
     """The ACL of the new znode does not matter."""
-    client.create("/p", acl=((4, "world", "anyone"),))
+    client.create("/p", acl=((Permission.CREATE, "world", "anyone"),))
 
     assert path_of(client.create("/p/a", acl=NO_ACCESS)) == "/p/a"
 

@@ -83,9 +83,9 @@ def test_znode_with_100_bytes_takes_less_than_510() -> None:
 
 def _create_many(world: MachineWorld, session: int, znodes: int) -> None:
     from coord.core.state.log import commands
-    from tests.core.state.world import ANYONE, HERE, batch_of
+    from tests.core.state.world import ANYONE, HERE, PERSISTENT, batch_of
 
     for i in range(znodes):
-        command = make.create(session, session, f"/p/znode-{i:08d}", bytes(100), ANYONE, 0)
+        command = make.create(session, session, f"/p/znode-{i:08d}", bytes(100), ANYONE, PERSISTENT)
         run = batch_of(world.zxid + 1, 1, 1_000, world.time_ms + i, [commands.block(*HERE, 3 + i, [command])])
         world.machine.apply(run, HERE, lambda zxid, outcome: None)

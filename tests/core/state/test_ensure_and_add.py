@@ -10,7 +10,7 @@ from coord.core.state.znodes.znode import AUTOMATIC_EXPIRY, NO_EXPIRY
 from coord_protocol.errors import Code
 from coord_protocol.extensions import MAX_NUMBER_LENGTH
 from coord_protocol.paths import MAX_DEPTH
-from coord_protocol.records import EventType
+from coord_protocol.records import EventType, Permission
 from tests.core.state import make
 from tests.core.state.world import (
     CONTAINER,
@@ -25,7 +25,7 @@ from tests.core.state.world import (
     ensuring,
 )
 
-OWNER = 31, "ip", "10.0.0.1"
+OWNER = Permission.ALL, "ip", "10.0.0.1"
 
 
 @pytest.mark.parametrize(
@@ -66,7 +66,8 @@ def test_ensure_path_creates_the_missing_znodes(mode: int, ttl_ms: int, expiries
 def test_refused_ensure_path_leaves_no_ancestors(operations: list[bytes], code: Code) -> None:
     world = MachineWorld()
     client = world.session()
-    client.multi(creating("/closed", acl=[(31 - CREATE, "world", "anyone")]), creating("/ephemeral", mode=EPHEMERAL))
+    no_create = [(Permission.ALL & ~CREATE, "world", "anyone")]
+    client.multi(creating("/closed", acl=no_create), creating("/ephemeral", mode=EPHEMERAL))
     client.create(f"{QUOTA_PATH}/limited{LIMITS}", b"countHardLimit=2")
     znodes = dict(world.machine.znodes)
 
@@ -131,7 +132,7 @@ def test_add_writes_the_sum_and_returns_the_previous_number(
 @pytest.mark.parametrize("missing", [READ, WRITE], ids=["read", "write"])
 def test_add_needs_read_and_write(missing: int) -> None:
     client = MachineWorld().session()
-    client.create("/n", b"1", [(31 - missing, "world", "anyone")])
+    client.create("/n", b"1", [(Permission.ALL & ~missing, "world", "anyone")])
 
     assert client.multi(adding("/n")) == MultiFailed(0, Code.NO_AUTH, 1)
 

@@ -9,6 +9,7 @@ from coord.core.state.snapshots import Loader, freeze
 from coord.core.state.znodes.watches import Watches
 from coord_protocol.errors import Code
 from coord_protocol.records import EventType
+from coord_protocol.requests import ANY_VERSION
 from tests.core.state import make
 from tests.core.state.world import (
     CONTAINER,
@@ -91,7 +92,7 @@ def test_znode_with_ttl_is_kept_while_it_has_children(world: MachineWorld, clien
 def test_prune_ignores_other_znodes(world: MachineWorld, client: Client) -> None:
     """A prune command that is late or wrong must not delete ordinary znodes."""
     client.create("/plain")
-    client.create("/mine", mode=1)
+    client.create("/mine", mode=EPHEMERAL)
     world.clock_ms += 100
 
     assert world.do(make.prune(["/plain", "/mine", "/gone", "/"])) is None
@@ -138,7 +139,8 @@ def test_refused_multi_reverts_prune_index(world: MachineWorld, client: Client) 
     """The invariants check this index after each entry batch."""
     client.create("/c", mode=CONTAINER)
 
-    client.multi(creating("/d", mode=CONTAINER), make.delete(0, 0, "/c", -1), make.delete(0, 0, "/none", -1))
+    deletes = [make.delete(0, 0, "/c", ANY_VERSION), make.delete(0, 0, "/none", ANY_VERSION)]
+    client.multi(creating("/d", mode=CONTAINER), *deletes)
 
     assert list(world.machine.indexes.expirable) == ["/c"]
 

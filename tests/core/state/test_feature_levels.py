@@ -23,6 +23,7 @@ from coord.core.state.outcomes import Created, MultiFailed
 from coord.core.state.snapshots import Loader, freeze
 from coord.version import __version__
 from coord_protocol.errors import Code
+from coord_protocol.requests import ANY_VERSION
 from tests.core.state import make
 from tests.core.state.world import CONTAINER, HERE, Client, MachineWorld, creating, deleting
 
@@ -207,7 +208,7 @@ def test_body_of_inactive_level_has_the_effect_of_an_unknown_body(monkeypatch: p
         here = world()
         client = here.session()
         client.create("/a")
-        command = make.with_body(make.delete(client.session, client.epoch, "/a", -1), body)
+        command = make.with_body(make.delete(client.session, client.epoch, "/a", ANY_VERSION), body)
         multi = make.multi(client.session, client.epoch, [(0, creating("/b")), (0, command)])
         here.clock_ms += 100
 

@@ -27,7 +27,7 @@ from tests.core.state import make
 from tests.core.state.invariants import check_invariants
 from tests.core.state.model import Model
 from tests.core.state.random_commands import OPEN, RandomCommands, encoded
-from tests.core.state.world import HERE, batch_of, names_of, stat_of
+from tests.core.state.world import HERE, SEQUENTIAL, batch_of, names_of, stat_of
 
 
 class Member:
@@ -134,7 +134,7 @@ def test_machine_matches_model(random: Random, length: int) -> None:
 
 def create(member: int, seq: int) -> bytes:
     """Return a command whose effect shows its sender, its number, and the order in which all commands were applied."""
-    return make.create(1, 1, f"/{member}-{seq}-", b"", OPEN, 2)
+    return make.create(1, 1, f"/{member}-{seq}-", b"", OPEN, SEQUENTIAL)
 
 
 @pytest.mark.ci

@@ -6,12 +6,13 @@ from coord.core.state.outcomes import Created, MultiDone, MultiFailed, Outcome
 from coord.core.state.sessions.leases import Lease
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code
-from coord_protocol.records import EventType
+from coord_protocol.records import EventType, Permission
 from tests.core.state import make
 from tests.core.state.world import (
     EPHEMERAL,
     EPHEMERAL_SEQUENTIAL,
     SEQUENTIAL,
+    TTL,
     Client,
     MachineWorld,
     checking,
@@ -111,7 +112,7 @@ def test_failure_names_first_refused_operation(client: Client) -> None:
         (checking("/secret", 0), Code.NO_AUTH),
         (creating("/a"), Code.NODE_EXISTS),
         (creating("/b", acl=()), Code.INVALID_ACL),
-        (creating("/b", mode=5), Code.BAD_ARGUMENTS),
+        (creating("/b", mode=TTL), Code.BAD_ARGUMENTS),
         (deleting("/zookeeper"), Code.BAD_ARGUMENTS),
         (deleting("/secret", 1), Code.BAD_VERSION),
         (setting("/secret", version=1), Code.NO_AUTH),
@@ -120,14 +121,14 @@ def test_failure_names_first_refused_operation(client: Client) -> None:
 def test_operations_have_rules_of_single_commands(client: Client, operation: bytes, code: Code) -> None:
     """A check needs READ permission."""
     client.create("/a")
-    client.create("/secret", acl=((4, "world", "anyone"),))
+    client.create("/secret", acl=((Permission.CREATE, "world", "anyone"),))
 
     assert client.multi(operation) == MultiFailed(position=0, code=code, count=1)
 
 
 def test_check_needs_only_read_permission(client: Client) -> None:
-    client.create("/readable", acl=((1, "world", "anyone"),))
-    client.create("/writable", acl=((30, "world", "anyone"),))
+    client.create("/readable", acl=((Permission.READ, "world", "anyone"),))
+    client.create("/writable", acl=((Permission.ALL & ~Permission.READ, "world", "anyone"),))
 
     assert isinstance(client.multi(checking("/readable")), MultiDone)
     assert client.multi(checking("/writable")) == MultiFailed(position=0, code=Code.NO_AUTH, count=1)
@@ -217,7 +218,7 @@ def test_events_have_order_of_operations(world: MachineWorld, client: Client) ->
 
 def test_event_has_acl_at_time_of_operation(world: MachineWorld, client: Client) -> None:
     """This holds even if a later operation of the same multi replaces the znode."""
-    secret = ((31, "ip", "10.0.0.1"),)
+    secret = ((Permission.ALL, "ip", "10.0.0.1"),)
     client.create("/a", acl=secret)
     world.watches.add_persistent(7, "/a")
 

@@ -24,7 +24,7 @@ from coord_protocol.queues import (
     Settlement,
     item_prefix,
 )
-from coord_protocol.records import EventType
+from coord_protocol.records import EventType, Permission
 from tests.core.state import make
 from tests.core.state.world import (
     ANYONE,
@@ -47,7 +47,7 @@ from tests.tiers import seeds
 ITEMS: Final = "/q/items"
 DEAD: Final = "/q/dead"
 PREFIX: Final = f"{ITEMS}/{item_prefix(100)}"
-OWNER: Final = 31, "ip", "10.0.0.1"
+OWNER: Final = Permission.ALL, "ip", "10.0.0.1"
 STRANGER: Final = "10.0.0.2"
 
 
@@ -409,7 +409,7 @@ def test_only_the_holder_settles_a_claim(world: MachineWorld, client: Client) ->
     ("obstacle", "code"),
     [
         ([creating(DEAD, mode=EPHEMERAL)], Code.NO_CHILDREN_FOR_EPHEMERALS),
-        ([creating(DEAD, acl=[(31 - CREATE, "world", "anyone")])], Code.NO_AUTH),
+        ([creating(DEAD, acl=[(Permission.ALL & ~CREATE, "world", "anyone")])], Code.NO_AUTH),
         ([ensuring(f"{DEAD}/item-100-0000000000")], Code.NODE_EXISTS),
         ([creating(DEAD), creating(policy_path(DEAD), b"kind=crdt type=set")], Code.BAD_ARGUMENTS),
         ([creating(f"{PREFIX}0000000000/other")], Code.NOT_EMPTY),
@@ -448,7 +448,7 @@ def test_consumer_needs_read_and_delete_on_the_directory(world: MachineWorld, cl
     stranger = world.session(address=STRANGER)
     claimed = take(stranger)
 
-    client.set_acl(ITEMS, [OWNER, (31 - missing, "world", "anyone")])
+    client.set_acl(ITEMS, [OWNER, (Permission.ALL & ~missing, "world", "anyone")])
 
     assert stranger.claim(ITEMS) == code_of(stranger.multi(settling(free))) == Code.NO_AUTH
     assert {settle(stranger, claimed, how) for how in Settlement} == {Code.NO_AUTH}

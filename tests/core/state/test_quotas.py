@@ -7,6 +7,7 @@ from coord.core.state.outcomes import Created, MultiFailed
 from coord.core.state.znodes.quotas import Quota
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code
+from coord_protocol.records import Permission
 from tests.core.state.world import ANYONE, EPHEMERAL, Client, MachineWorld, creating, deleting, ensuring, setting
 
 QUOTA = "/zookeeper/quota/app"
@@ -174,7 +175,7 @@ def test_usage_follows_the_acls_and_the_root_of_its_subtree(world: MachineWorld,
     assert quotas is not None
     before = quotas.usage("/app")
 
-    client.set_acl("/app", [*ANYONE, (1, "ip", "10.0.0.0/8")])
+    client.set_acl("/app", [*ANYONE, (Permission.READ, "ip", "10.0.0.0/8")])
     assert quotas.usage("/app").overhead_bytes > before.overhead_bytes
 
     client.delete("/app")

@@ -6,9 +6,9 @@ from coord.core.state.log import command_bodies as bodies
 from coord.core.state.outcomes import MultiDone, MultiFailed
 from coord_protocol.errors import Code
 from coord_protocol.paths import MAX_SEQUENCE
-from coord_protocol.records import ACL
+from coord_protocol.records import ACL, Permission
 from tests.core.state import make
-from tests.core.state.world import MachineWorld, checking, creating
+from tests.core.state.world import PERSISTENT, MachineWorld, checking, creating
 
 
 def raising(path: str, creates: int) -> bytes:
@@ -29,7 +29,7 @@ def raising(path: str, creates: int) -> bytes:
 def test_refused_multi_leaves_the_count(operations: list[bytes], code: Code) -> None:
     world = MachineWorld()
     client = world.session()
-    shared = make.create(0, 0, "/shared", b"", [ACL(15, "world", "anyone")], 0)
+    shared = make.create(0, 0, "/shared", b"", [ACL(Permission.ALL & ~Permission.ADMIN, "world", "anyone")], PERSISTENT)
     assert isinstance(client.multi(creating("/a"), raising("/a", 7), shared, raising("/shared", 1)), MultiDone)
 
     outcome = client.multi(*operations)

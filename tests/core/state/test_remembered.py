@@ -9,7 +9,7 @@ from coord.core.state.sessions.reply_bodies import body_fits
 from coord.core.state.znodes.acl import SUPER
 from coord_protocol.errors import Code
 from coord_protocol.numbering import MAX_PENDING_WRITES, OUTCOME_BYTES, SMALL_OUTCOMES_BYTES
-from coord_protocol.requests import OpCode
+from coord_protocol.requests import ANY_VERSION, OpCode
 from tests.core.state import make
 from tests.core.state.world import ANYONE, SEQUENTIAL, Client, MachineWorld, adding, creating, deleting, setting
 
@@ -120,7 +120,7 @@ def test_session_at_its_limit_is_refused_until_it_acknowledges(
 def test_number_of_outcomes_is_limited(world: MachineWorld) -> None:
     """All members look at each outcome in a recall, without a pause."""
     client = world.session()
-    failing = make.delete(client.session, client.epoch, "/none", -1)
+    failing = make.delete(client.session, client.epoch, "/none", ANY_VERSION)
 
     codes = world.apply(*(make.numbered(failing, number, 0) for number in range(3 * MAX_PENDING_WRITES)))
 
@@ -179,7 +179,7 @@ def test_no_outcome_is_longer_than_the_room_that_is_checked_for_it(world: Machin
     operations = [creating("/", mode=SEQUENTIAL), setting("/", b""), adding("/n", "0", ""), deleting("/")]
     writes = [
         make.create(*ids, "/", b"", ANYONE, SEQUENTIAL),
-        make.set_data(*ids, "/", None, -1),
+        make.set_data(*ids, "/", None, ANY_VERSION),
         make.command(bodies.AcquireLease(f"/l/{'ᴥ' * 82}__lock__", "😀" * 256, 1000, None, "", False), *ids),
         make.command(bodies.AcquireLease("/l/__lock__", "other", 1000, None, "", gives_up=True), *ids),
         make.command(bodies.RenewLease("/l", "😀" * 256, 0, 1000), *ids),

@@ -10,7 +10,7 @@ from coord.core.state.znodes.sizes import MAX_PENDING_PARENTS, ZNODE, Sizes
 from coord_protocol.paths import parent_of
 from tests.core.state import make
 from tests.core.state.invariants import check_invariants
-from tests.core.state.world import ANYONE, EPHEMERAL, MachineWorld
+from tests.core.state.world import ANYONE, EPHEMERAL, PERSISTENT, MachineWorld
 
 PARENTS = 3 * MAX_PENDING_PARENTS
 
@@ -37,7 +37,7 @@ def test_few_parents_wait_at_each_pause() -> None:
     world = MachineWorld()
     client = world.session()
     connection = client.session, client.epoch
-    world.apply(*(make.create(*connection, f"/{number}", b"", ANYONE, 0) for number in range(PARENTS)))
+    world.apply(*(make.create(*connection, f"/{number}", b"", ANYONE, PERSISTENT) for number in range(PARENTS)))
     world.apply(*(make.create(*connection, f"/{number}/key", b"", ANYONE, EPHEMERAL) for number in range(PARENTS)))
     assert world.machine.tree.descendants("/0") == 1
 
@@ -53,7 +53,7 @@ def test_snapshot_with_many_parents_is_loaded_in_steps(monkeypatch: pytest.Monke
     world = MachineWorld()
     client = world.session()
     connection = client.session, client.epoch
-    world.apply(*(make.create(*connection, depth * "/a", b"", ANYONE, 0) for depth in range(1, 31)))
+    world.apply(*(make.create(*connection, depth * "/a", b"", ANYONE, PERSISTENT) for depth in range(1, 31)))
     frozen, loader = freeze(world.machine), Loader()
     while (piece := frozen.next_piece(3, 1 << 20)) is not None:
         loader.add(piece)

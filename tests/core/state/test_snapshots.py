@@ -15,10 +15,21 @@ from coord.core.state.sessions.leases import Lease
 from coord.core.state.snapshots import DamagedState, FrozenState, Loader, freeze
 from coord.core.state.znodes.acl import OPEN
 from coord.core.state.znodes.watches import Watches
+from coord_protocol.records import Permission
+from coord_protocol.requests import ANY_VERSION
 from tests.core.state import make
 from tests.core.state.model import Model
 from tests.core.state.random_commands import RandomCommands, encoded
-from tests.core.state.world import ANYONE, MachineWorld, batch_of, creating, deleting
+from tests.core.state.world import (
+    ANYONE,
+    EPHEMERAL,
+    EPHEMERAL_SEQUENTIAL,
+    AclList,
+    MachineWorld,
+    batch_of,
+    creating,
+    deleting,
+)
 
 ORIGIN = Origin(MemberId(1), 1)
 
@@ -67,14 +78,16 @@ def decode_commands(random: Random, sessions: list[tuple[int, int]]) -> bytes:
     data = random.choice([None, b"", b"data"])
     match random.randrange(12):
         case 0 | 1 | 2:
-            acl = random.choice([ANYONE, ANYONE, [(31, "digest", "bob:hash")], [(1, "ip", "10.0.0.1")]])
+            only_bob: AclList = [(Permission.ALL, "digest", "bob:hash")]
+            read_only: AclList = [(Permission.READ, "ip", "10.0.0.1")]
+            acl = random.choice([ANYONE, ANYONE, only_bob, read_only])
             return make.create(session, epoch, path, data, acl, random.choice([0, 0, 1, 2, 3]))
         case 3:
-            return make.delete(session, epoch, path, -1)
+            return make.delete(session, epoch, path, ANY_VERSION)
         case 4:
-            return make.set_data(session, epoch, path, data, -1)
+            return make.set_data(session, epoch, path, data, ANY_VERSION)
         case 5:
-            return make.set_acl(session, epoch, path, ANYONE, -1)
+            return make.set_acl(session, epoch, path, ANYONE, ANY_VERSION)
         case 6:
             return make.create_session(random.choice([500, 3000]), "10.0.0.1", "name")
         case 7:
@@ -91,7 +104,11 @@ def decode_commands(random: Random, sessions: list[tuple[int, int]]) -> bytes:
         case 10:
             return make.announce(random.randrange(1, 4), "host:1", "host:2", random.randrange(3))
         case _:
-            made = [creating("/m-", mode=3), creating("/m-", mode=3), random.choice([creating("/a"), deleting("/b")])]
+            made = [
+                creating("/m-", mode=EPHEMERAL_SEQUENTIAL),
+                creating("/m-", mode=EPHEMERAL_SEQUENTIAL),
+                random.choice([creating("/a"), deleting("/b")]),
+            ]
             return make.multi(session, epoch, [(0, one) for one in made])
 
 
@@ -145,7 +162,7 @@ def small() -> MachineWorld:
     world = MachineWorld()
     client = world.session()
     client.create("/a")
-    client.create("/a/b", mode=1)
+    client.create("/a/b", mode=EPHEMERAL)
     client.set_data("/a", None)
     client.lease()
     return world
@@ -178,7 +195,7 @@ def test_pieces_with_acls_and_leases_are_limited() -> None:
     world = MachineWorld()
     client = world.session()
     for number in range(30):
-        client.create(f"/{number}", b"", [(1, "digest", f"user{number}:{'x' * 900}")])
+        client.create(f"/{number}", b"", [(Permission.READ, "digest", f"user{number}:{'x' * 900}")])
         client.lease(f"/{number:0400}", "x" * 200)
     pieces = pieces_of(freeze(world.machine), 1000, 5000)
     assert max(map(len, pieces)) < 5000 + 1500
@@ -191,7 +208,7 @@ def test_state_is_copied_in_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     world = MachineWorld()
     client = world.session()
     connection = client.session, client.epoch
-    world.apply(*(make.create(*connection, f"/{number}", b"", ANYONE, 1) for number in range(95)))
+    world.apply(*(make.create(*connection, f"/{number}", b"", ANYONE, EPHEMERAL) for number in range(95)))
     world.apply(*(make.create_session(5000, "10.0.0.1") for _ in range(99)))
 
     frozen, steps = FrozenState(world.machine), 0

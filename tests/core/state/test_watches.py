@@ -10,7 +10,7 @@ from coord.core.state.outcomes import MAX_EVENTS_PER_STEP
 from coord.core.state.znodes import watches as tree_watches
 from coord.core.state.znodes.acl import OPEN, Acl
 from coord.core.state.znodes.watches import RESERVED_WATCH_BYTES, WATCH_BYTES, TooManyWatches, WatchCount, Watches
-from coord_protocol.records import EventType
+from coord_protocol.records import EventType, Permission
 from coord_protocol.requests import WatcherType
 from tests.core.state import make
 from tests.core.state.world import ANYONE, EPHEMERAL, HERE, PERSISTENT, Client, MachineWorld, batch_of
@@ -80,7 +80,7 @@ def test_set_acl_fires_no_watch(world: MachineWorld, client: Client) -> None:
     for add in (world.watches.add_data, world.watches.add_persistent, world.watches.add_recursive):
         add(ME, "/a")
 
-    client.set_acl("/a", ((31, "world", "anyone"),))
+    client.set_acl("/a", ((Permission.ALL, "world", "anyone"),))
 
     assert world.take_events() == []
 
@@ -197,7 +197,7 @@ def test_connection_gets_each_event_once(world: MachineWorld, client: Client) ->
 
 def test_event_has_zxid_and_acl_of_change(world: MachineWorld, client: Client) -> None:
     """The ACL is that of the changed znode; for "children changed" it is that of the parent."""
-    secret = ((31, "ip", "10.0.0.1"),)
+    secret = ((Permission.ALL, "ip", "10.0.0.1"),)
     world.watches.add_recursive(ME, "/")
     world.watches.add_child(ME, "/")
 
@@ -218,7 +218,9 @@ def test_event_comes_before_reply(world: MachineWorld, client: Client) -> None:
     world.watches.add_data(ME, "/a")
     seen: list[int] = []
     block = commands.block(
-        *HERE, 2, [make.create(client.session, client.epoch, "/a", b"", ((31, "world", "anyone"),), 0)]
+        *HERE,
+        2,
+        [make.create(client.session, client.epoch, "/a", b"", ((Permission.ALL, "world", "anyone"),), PERSISTENT)],
     )
 
     world.machine.apply(

@@ -14,10 +14,12 @@ from coord.core.state.outcomes import Outcome
 from coord.core.state.sessions.leases import Lease
 from coord.core.state.znodes.acl import Acl
 from coord.core.state.znodes.watches import Watches
+from coord_protocol.records import Permission
+from coord_protocol.requests import ANY_VERSION
 from tests.core.state import make
-from tests.core.state.world import batch_of
+from tests.core.state.world import EPHEMERAL, batch_of
 
-ANYONE = [(31, "world", "anyone")]
+ANYONE = [(Permission.ALL, "world", "anyone")]
 
 
 def play(seed: int, batches: int) -> str:
@@ -65,18 +67,21 @@ def _command(random: Random, session: int, epoch: int) -> bytes:
         case 0:
             return make.create_session(random.choice([500, 3_000]), "10.0.0.1")
         case 1:
-            return make.delete(session, epoch, path, -1)
+            return make.delete(session, epoch, path, ANY_VERSION)
         case 2:
-            return make.set_data(session, epoch, path, path.encode(), -1)
+            return make.set_data(session, epoch, path, path.encode(), ANY_VERSION)
         case 3:
             return make.keep_alive([(session, epoch)])
         case 4:
-            operations = [(0, make.create(0, 0, path, b"", ANYONE, 1)), (0, make.command(bodies.Check("/a", -1)))]
+            operations = [
+                (0, make.create(0, 0, path, b"", ANYONE, EPHEMERAL)),
+                (0, make.command(bodies.Check("/a", ANY_VERSION))),
+            ]
             return make.multi(session, epoch, operations)
         case 5:
             return make.add_auth(session, epoch, "digest", f"{path}:x")
         case 6:
-            return make.set_acl(session, epoch, path, [(31, "auth", ""), *ANYONE], -1)
+            return make.set_acl(session, epoch, path, [(Permission.ALL, "auth", ""), *ANYONE], ANY_VERSION)
         case mode:
             return make.create(session, epoch, path, None, ANYONE, mode % 4)
 

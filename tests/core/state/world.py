@@ -17,20 +17,21 @@ from coord.core.state.znodes.watches import Watches
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.leases import ANY_TOKEN
 from coord_protocol.queues import Health, Settlement
-from coord_protocol.records import STAT_STRUCT, EventType, Stat
+from coord_protocol.records import STAT_STRUCT, EventType, Permission, Stat
+from coord_protocol.requests import ANY_VERSION, CreateMode
 from tests.core.state import make
 from tests.core.state.invariants import check_invariants
 
-PERSISTENT: Final = 0
-EPHEMERAL: Final = 1
-SEQUENTIAL: Final = 2
-EPHEMERAL_SEQUENTIAL: Final = 3
-CONTAINER: Final = 4
-TTL: Final = 5
-SEQUENTIAL_TTL: Final = 6
+PERSISTENT: Final = CreateMode.PERSISTENT
+EPHEMERAL: Final = CreateMode.EPHEMERAL
+SEQUENTIAL: Final = CreateMode.PERSISTENT_SEQUENTIAL
+EPHEMERAL_SEQUENTIAL: Final = CreateMode.EPHEMERAL_SEQUENTIAL
+CONTAINER: Final = CreateMode.CONTAINER
+TTL: Final = CreateMode.PERSISTENT_WITH_TTL
+SEQUENTIAL_TTL: Final = CreateMode.PERSISTENT_SEQUENTIAL_WITH_TTL
 
 AclList = Sequence[tuple[int, str, str]]
-ANYONE: Final[AclList] = ((31, "world", "anyone"),)
+ANYONE: Final[AclList] = ((Permission.ALL, "world", "anyone"),)
 
 HERE: Final = Origin(MemberId(1), 1)
 Event = tuple[int, EventType, str]
@@ -128,16 +129,16 @@ class Client:
     ) -> Outcome:
         return self.world.do(make.create(self.session, self.epoch, path, data, acl, mode, ttl_ms))
 
-    def delete(self, path: str, version: int = -1) -> Outcome:
+    def delete(self, path: str, version: int = ANY_VERSION) -> Outcome:
         return self.world.do(make.delete(self.session, self.epoch, path, version))
 
-    def set_data(self, path: str, data: bytes | None = b"new", version: int = -1) -> Outcome:
+    def set_data(self, path: str, data: bytes | None = b"new", version: int = ANY_VERSION) -> Outcome:
         return self.world.do(make.set_data(self.session, self.epoch, path, data, version))
 
     def put_ttl(self, path: str, data: bytes | None, ttl_ms: int) -> Outcome:
         return self.world.do(make.put_ttl(self.session, self.epoch, path, data, ttl_ms))
 
-    def set_acl(self, path: str, acl: AclList, version: int = -1) -> Outcome:
+    def set_acl(self, path: str, acl: AclList, version: int = ANY_VERSION) -> Outcome:
         return self.world.do(make.set_acl(self.session, self.epoch, path, acl, version))
 
     def add_auth(self, scheme: str, name: str) -> Outcome:
@@ -200,15 +201,15 @@ def creating(path: str, data: bytes | None = b"", acl: AclList = ANYONE, mode: i
     return make.create(0, 0, path, data, acl, mode)
 
 
-def deleting(path: str, version: int = -1) -> bytes:
+def deleting(path: str, version: int = ANY_VERSION) -> bytes:
     return make.delete(0, 0, path, version)
 
 
-def setting(path: str, data: bytes | None = b"new", version: int = -1) -> bytes:
+def setting(path: str, data: bytes | None = b"new", version: int = ANY_VERSION) -> bytes:
     return make.set_data(0, 0, path, data, version)
 
 
-def checking(path: str, version: int = -1) -> bytes:
+def checking(path: str, version: int = ANY_VERSION) -> bytes:
     return make.command(bodies.Check(path, version))
 
 

@@ -1,9 +1,13 @@
-"""A state machine with the CRDT subtree /m."""
+"""A state machine with the CRDT subtree /m, and the requests that the SDK sends for CRDT znodes."""
 
 from coord.core.state.log.feature_levels import LATEST_FEATURE_LEVEL
+from coord_protocol.extensions import CrdtRequest
 from coord_protocol.policies import POLICY_PATH, DataType
 from tests.core.state import make
 from tests.core.state.world import HERE, MachineWorld
+
+NOTHING_SEEN = b"{}"
+"""Value of `seen` for a write that replaces no text of a register."""
 
 
 def world_of(type_: DataType) -> MachineWorld:
@@ -14,3 +18,17 @@ def world_of(type_: DataType) -> MachineWorld:
     client.create(POLICY_PATH)
     client.create(f"{POLICY_PATH}/m", f"kind=crdt type={type_.value}".encode())
     return world
+
+
+def sdk_read(path: str) -> CrdtRequest:
+    return CrdtRequest(path, data=None, client=None, number=0, first=0, seen=None)
+
+
+def sdk_write(path: str, data: bytes, *, seen: bytes | None = None) -> CrdtRequest:
+    """Return a write without an id. `seen`: the texts of a register that the write replaces; None for all texts."""
+    return CrdtRequest(path, data, client=None, number=0, first=0, seen=seen)
+
+
+def sdk_addition(path: str, data: bytes, client: bytes, *, number: int, first: int = 1) -> CrdtRequest:
+    """Return an idempotent addition. `first`: the lowest number for which the client still waits for a reply."""
+    return CrdtRequest(path, data, client, number, first, seen=None)

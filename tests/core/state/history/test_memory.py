@@ -5,6 +5,7 @@ import tracemalloc
 import pytest
 
 from coord.core.state.history.changes import Position
+from coord_protocol.records import Permission
 from tests.core.state.world import ANYONE, MachineWorld
 
 
@@ -52,7 +53,7 @@ def test_writes_below_a_long_acl_share_a_segment() -> None:
     client, history = world.session(), world.machine.history
     history.memory_bytes = 2_000_000  # a segment has 250 kB
     history.flush(world.zxid, 0)
-    client.create("/a", acl=[*ANYONE, *[(1, "digest", f"{entry}:{'x' * 1000}") for entry in range(250)]])
+    client.create("/a", acl=[*ANYONE, *[(Permission.READ, "digest", f"{entry}:{'x' * 1000}") for entry in range(250)]])
 
     for number in range(200):
         client.set_data("/a", b"%d" % number)
@@ -70,7 +71,8 @@ def test_history_counts_the_acls_that_only_it_keeps_alive() -> None:
     history.flush(world.zxid, 0)
     paths = [f"/{number}" for number in range(50)]
     for path in paths:
-        client.create(path, acl=[*ANYONE, *[(1, "digest", f"{path}{entry}:{'x' * 1000}") for entry in range(20)]])
+        readers = [(Permission.READ, "digest", f"{path}{entry}:{'x' * 1000}") for entry in range(20)]
+        client.create(path, acl=[*ANYONE, *readers])
 
     for path in paths:
         client.delete(path)

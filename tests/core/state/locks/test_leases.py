@@ -11,9 +11,10 @@ from coord.core.state.sessions.leases import EXPIRED_ZNODES_PER_MS, MAX_EXPIRED_
 from coord.core.state.znodes.acl import ADMIN, CREATE, DELETE, READ, WRITE
 from coord_protocol.errors import Code
 from coord_protocol.leases import MAX_REPLY_NAME_LENGTH, LeaseResponse
-from coord_protocol.records import EventType
+from coord_protocol.records import EventType, Permission
+from coord_protocol.requests import ANY_VERSION
 from tests.core.state import make
-from tests.core.state.world import ANYONE, EPHEMERAL_SEQUENTIAL, AclList, Client, MachineWorld, deleting
+from tests.core.state.world import ANYONE, EPHEMERAL_SEQUENTIAL, PERSISTENT, AclList, Client, MachineWorld, deleting
 
 CONTENDER: Final = "/lock/x__lock__0000000000"
 
@@ -49,7 +50,7 @@ def acquire_with_prefix(client: Client, prefix: str, owner: str = "job", acl: Ac
 
 
 def all_except(permission: int) -> AclList:
-    return [(31 - permission, "world", "anyone")]
+    return [(Permission.ALL & ~permission, "world", "anyone")]
 
 
 # Acquiring, renewing and taking over
@@ -309,13 +310,13 @@ def test_keys_are_deleted_before_the_next_command_of_the_batch(world: MachineWor
     ids = client.session, client.epoch
     ends = {
         "release": make.command(bodies.ReleaseLease("/lock", "job", 0), *ids),
-        "delete": make.delete(*ids, CONTENDER, -1),
+        "delete": make.delete(*ids, CONTENDER, ANY_VERSION),
         "multi": make.multi(*ids, [(0, deleting(CONTENDER))]),
     }
     world.watches.add_data(1, "/key")
 
     _, created, late = world.apply(
-        ends[how], make.create(*ids, "/key", b"", ANYONE, 0), make.create_key(*ids, "/late", "/lock", "job")
+        ends[how], make.create(*ids, "/key", b"", ANYONE, PERSISTENT), make.create_key(*ids, "/late", "/lock", "job")
     )
 
     assert isinstance(created, Created)

@@ -9,6 +9,7 @@ from coord.core.state.locks.lock_statistics import LockCounters, TrackedContende
 from coord.core.state.outcomes import STEP, GaveUp
 from coord_protocol.locks import Mark, count_holders, parse_contender
 from coord_protocol.paths import parent_of
+from coord_protocol.requests import ANY_VERSION
 from tests.core.state import make
 from tests.core.state.world import (
     ANYONE,
@@ -102,7 +103,7 @@ def choose_command(rng: Random, client: Client, prefix: str) -> bytes:
         make.contend(client.session, client.epoch, prefix),
         make.contend(client.session, client.epoch, prefix, gives_up=True),
         make.create(client.session, client.epoch, prefix, b"", ANYONE, EPHEMERAL_SEQUENTIAL, 0),
-        make.delete(client.session, client.epoch, victim, -1),
+        make.delete(client.session, client.epoch, victim, ANY_VERSION),
         make.multi(client.session, client.epoch, changes),
         make.multi(client.session, client.epoch, [*changes, (0, checking("/missing"))]),
         make.close_session(client.session, client.epoch),
@@ -219,7 +220,7 @@ def test_machine_pauses_while_many_readers_become_holders() -> None:
     world.do(make.contend(client.session, client.epoch, "/lock/writer__lock__"))
     client.multi(*[creating("/lock/a__rlock__", mode=EPHEMERAL_SEQUENTIAL)] * (10 * STEP))
 
-    steps = world.steps(make.delete(client.session, client.epoch, "/lock/writer__lock__0000000000", -1))
+    steps = world.steps(make.delete(client.session, client.epoch, "/lock/writer__lock__0000000000", ANY_VERSION))
 
     assert len(list(steps)) >= 10
     assert world.machine.indexes.lock_statistics.total.acquisitions == 1 + 10 * STEP
