@@ -77,7 +77,10 @@ class ReplicaContext:
         """Seconds that each write to the log on disk took, including its sync. The disk adds the values."""
 
     def is_rebuilding(self) -> bool:
-        """Return whether this member recovers lost data, or was added again and has the state of the former member."""
+        """Return whether this member recovers lost data, or has a state that is older than its data directory.
+
+        A new member is intact from its start. Its state can be of any age until it has applied its own announcement.
+        """
         announced = self.machine.members.announced.get(self.raft.member)
-        has_former_state = announced is not None and announced.directory != self.config.directory_id
-        return self.raft.integrity is not Integrity.INTACT or has_former_state
+        knows_own_directory = announced is not None and announced.directory == self.config.directory_id
+        return self.raft.integrity is not Integrity.INTACT or not knows_own_directory

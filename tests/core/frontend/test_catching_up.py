@@ -14,6 +14,7 @@ from coord.core.replica.replica import Replica
 from coord.server.monitoring.statistics import Mode
 from coord.server.statistics_collector import MAX_WRITE_WAIT, _determine_mode, why_not_ready
 from coord_protocol.requests import ANY_VERSION, DeleteRequest, OpCode
+from tests.core.membership import change, operator
 from tests.core.outages import write
 from tests.core.world import World
 
@@ -108,6 +109,21 @@ def test_member_that_is_added_again_does_not_serve_the_state_of_the_former_membe
     reconnect(world)
 
     assert is_serving_readers(world)
+
+
+def test_new_member_does_not_serve_a_state_from_before_it_was_added() -> None:
+    """Its log lists it as a voter, but it has stored its commit index only while it was catching up."""
+    world = World(2, read_only_mode=True)
+    write(world, "/old")
+    committed = world.leader.raft.commit_index
+    world.join(MEMBER)
+    assert change(operator(world), (MEMBER, f"host{MEMBER}:2281")) == ""
+    world.pass_time(2.0, step=0.05)
+
+    restarted = restart(world, committed=committed)
+
+    assert MEMBER in restarted.raft.configuration.voters
+    assert not is_serving_readers(world)
 
 
 def test_member_that_merely_lags_serves(world: World) -> None:
