@@ -454,7 +454,7 @@ def test_removed_leader_steps_down_after_commit() -> None:
     assert "2: timeout-now t1" in take_messages(raft)
     for _ in range(3):
         raft.advance_time(raft.next_deadline())
-        assert isinstance(raft.take_ready().messages, list)
+        assert take_messages(raft) == []
         assert not isinstance(raft.role, Candidate)
 
 
