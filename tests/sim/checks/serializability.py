@@ -51,8 +51,9 @@ class Call:
     known: int
     """Highest zxid that any client can have seen before the call."""
 
-    lock: str | None
-    """Path of the znode that the fence checks."""
+    lock: tuple[str, int] | None
+    """Path and token of the grant whose fence the call has. The path is not enough: a waiter that joins again after
+    its session has expired can get the same path."""
 
     last: "Run | None" = None
     """Latest run of the function."""
@@ -135,8 +136,8 @@ class SerialOrder:
         self._seen = 0
         """Number of committed changes that `_moments` includes."""
         self._runs: dict[str, Run] = {}
-        self._deleted: set[str] = set()
-        """Paths of all znodes that were ever deleted."""
+        self._deleted: set[tuple[str, int]] = set()
+        """Path and czxid of each znode that was ever deleted."""
         state = {
             path.rpartition("/")[2]: _stamp_in(znode.data)
             for path, znode in committed.initial.items()
@@ -208,7 +209,7 @@ class SerialOrder:
         jobs = []
         for _, kind, path, znode in changes:
             if kind is EventType.DELETED:
-                self._deleted.add(path)
+                self._deleted.add((path, znode.czxid))
             if path.startswith(f"{RECORDS}/"):
                 writes[path.rpartition("/")[2]] = None if kind is EventType.DELETED else _stamp_in(znode.data)
             elif kind is EventType.CREATED and parent_of(path) == f"{RECEIPTS}/items":

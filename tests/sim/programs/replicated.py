@@ -114,6 +114,8 @@ class _User:
         """Keys that only this user writes, and that no unfinished update can write any more."""
         self._fence: Check | None = None
         """Fence of the lock that this user has held last."""
+        self._token = 0
+        """Fencing token of that lock."""
         self.copy: dict[str, str | None] = {}
         """The records, as `follow` knows them from the stream of changes."""
 
@@ -141,18 +143,19 @@ class _User:
     async def read(self) -> None:
         await self._update(Call(self._world.frontier(), None), None, writes=False)
 
-    async def write(self, fence: Check | None = None) -> None:
-        call = Call(self._world.frontier(), fence and fence.path)
+    async def write(self, fence: Check | None = None, token: int = 0) -> None:
+        call = Call(self._world.frontier(), None if fence is None else (fence.path, token))
         self._program.isolate_now_and_then(partial(self._order.is_committed, call))
         await self._update(call, fence, writes=True)
 
     async def write_as_holder(self) -> None:
         async with self._client.lock("/grants/updater", timeout=0.3) as held:
             self._fence = held.fence()
-            await self.write(self._fence)
+            self._token = held.token
+            await self.write(self._fence, self._token)
 
     async def write_with_old_fence(self) -> None:
-        await self.write(self._fence)
+        await self.write(self._fence, self._token)
 
     async def sync(self) -> None:
         known = self._world.frontier()
