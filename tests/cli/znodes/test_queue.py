@@ -95,14 +95,20 @@ def test_one_command_lists_all_dead_letters_and_one_retries_them(shell: Shell, j
     assert [item["name"] for item in due] == waiting + dead
 
 
-def test_narrow_terminal_shows_whole_names_and_errors(shell: Shell, jobs: Queue[bytes]) -> None:
+def test_narrow_terminal_shows_whole_names_and_errors(
+    shell: Shell, jobs: Queue[bytes], monkeypatch: pytest.MonkeyPatch
+) -> None:
     name, error = jobs.put(b"to: ada"), "the server hooks.example.com has answered with 503"
     fail(jobs, error)
-    shell.environment["COLUMNS"] = "80"
 
+    monkeypatch.setenv("COLUMNS", "80")
     with shell.on_terminal("queue", "list", "/jobs") as terminal:
         terminal.until_shown(f"\n{name}  dead  age ")
         terminal.until_shown(f"attempt 1\r\n  error   ValueError: {error}\r\n  data    to: ada\r\n")
+
+    monkeypatch.setenv("COLUMNS", "200")
+    with shell.on_terminal("queue", "list", "/jobs") as terminal:
+        terminal.until_shown(f"ValueError: {error}  to: ada")  # one row of a table
 
 
 def test_history_names_the_worker_that_fails_all_jobs(shell: Shell, client: Client) -> None:

@@ -10,8 +10,6 @@ from hypothesis import strategies as st
 
 from coord_client.recipes._assignment import assign
 
-pytestmark = pytest.mark.ci
-
 Shares = dict[str, list[str]]
 
 SHARES = st.dictionaries(st.sampled_from("abcd"), st.lists(st.sampled_from("0123456"), unique=True))
@@ -27,6 +25,7 @@ def badness(owners: dict[str, str], old: Shares) -> tuple[list[int], int]:
     return sorted(Counter(owners.values()).values(), reverse=True), moves
 
 
+@pytest.mark.ci
 @given(SHARES, st.dictionaries(st.sampled_from("01234567"), st.sampled_from("abcde")))
 def test_no_other_assignment_is_more_even_or_moves_fewer_partitions(lists: Shares, old_owners: dict[str, str]) -> None:
     old = {worker: [each for each in old_owners if old_owners[each] == worker] for worker in old_owners.values()}
@@ -61,6 +60,7 @@ def test_equal_lists_give_even_shares_and_move_the_fewest_partitions(count: int,
         old = new
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("added", [0, 1000])
 def test_ten_thousand_partitions_of_a_hundred_workers_are_assigned_quickly(added: int) -> None:
     """The first worker's event loop waits for the assignment, so the time must be far below a session timeout."""

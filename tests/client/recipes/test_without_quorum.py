@@ -1,5 +1,7 @@
 """The recipes that only read work at a read-only server, and report that their data is not live."""
 
+from unittest.mock import Mock
+
 import pytest
 import trio
 
@@ -115,3 +117,33 @@ async def test_caches_do_not_go_back_in_time_at_a_lagging_server() -> None:
 
             assert (await client.get("/limits/mails")).data == b"1"
             assert (config.value, limits["mails"]) == (2, 2)
+
+
+async def test_update_does_not_flood_a_server_that_lacks_its_commit(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The quorum is lost after the reply to the commit, but before the replica has read the commit's second change."""
+    monkeypatch.setattr("coord.core.frontend.handlers.changes.MAX_PAGE_BYTES", 1)  # one change in each page
+    async with coord.simulated(seed=1) as world:
+        await connect_writer(world)
+        await trio.sleep(1)
+        world.partition([3], [1, 2])
+        client = await world.connect(read_only=True, session_timeout=4, retry_timeout=60)
+        await trio.sleep(3)
+
+        async with client.replicated("/limits", int) as limits:
+            async with trio.open_nursery() as nursery:
+                world.delay(client, 0.2)
+                nursery.start_soon(limits.update, lambda draft: draft.update(mails=2, calls=2))
+                await trio.sleep(0.5)  # one round trip, but not two
+                world.kill(1)
+                world.kill(2)
+                world.delay(client, 0)
+
+                requests = Mock(wraps=client.session.call)
+                monkeypatch.setattr(client.session, "call", requests)
+                await trio.sleep(8)
+                assert client.is_read_only
+                assert dict(limits) == {"mails": 1}
+                assert 0 < requests.call_count < 30
+                world.heal()
+
+            assert dict(limits) == {"mails": 2, "calls": 2}
