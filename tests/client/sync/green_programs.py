@@ -1,10 +1,12 @@
 """Programs for `test_sync_patched`. Each runs in its own process, which gevent has patched, and gets `host:port`."""
 
+import shutil
 import sys
 import threading
 import time
 from contextlib import suppress
 
+from coord_client.renewal import Tls
 from coord_client.sync import Client, Item, client_per_process, connect
 from coord_client.sync._threads import MAIN_THREAD_WAKE_INTERVAL, ThreadLatch
 from tests.waiting import wait_until
@@ -115,6 +117,15 @@ def exits_during_a_job(server: str) -> None:
     jobs.put(b"")
     jobs.running(job).__enter__()
     begun.wait(10)
+
+
+def connects_before_and_after_a_renewal(server: str, tls: Tls) -> list[tuple[str, str]]:
+    """Return the identities of two clients. In between, Bob's certificate replaces Ann's in the working directory."""
+    with connect(server, tls=tls) as client:
+        before = client.who_am_i()
+    shutil.copy("bob.both.pem", "ann.both.pem")
+    after = connect(server, tls=tls).who_am_i()  # the process's exit must close this client
+    return before + after
 
 
 def interrupts_waits() -> None:
