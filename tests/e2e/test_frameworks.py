@@ -10,7 +10,7 @@ import subprocess
 import sys
 import sysconfig
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -21,6 +21,7 @@ from coord.testing.local.ports import free_ports
 from coord_client.sync import Client, connect
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.e2e.frameworks import EXAMPLES, configure_broker, get_status, post, running
+from tests.postgresql import running_postgresql
 from tests.servers import coord_command, wait_while_running
 from tests.servers import serving as serving_coord
 from tests.waiting import wait_until
@@ -320,6 +321,123 @@ def test_sigterm_hands_over_the_leadership_at_once_and_finishes_the_job(
     with jobs.take(timeout=0) as item:
         assert (item.attempt, jobs.size()) == (1, 1)
     assert [each.lease_id for each in client.leases.list()] == [client.session_id]
+
+
+QUERIES_AT_EACH_PRINT = """
+import os
+import django_leader
+from django.conf import settings
+from django.db import models
+from django_leader import application, post_worker_init, worker_exit
+
+settings.DATABASES["default"] = {
+    "ENGINE": "django.db.backends.postgresql",
+    "HOST": os.environ["PGHOST"],
+    "NAME": "postgres",
+    "USER": "postgres",
+    "CONN_MAX_AGE": int(os.environ["CONN_MAX_AGE"]),
+}
+
+class Line(models.Model):
+    text = models.TextField()
+
+    class Meta:
+        app_label = "shop"
+
+django_leader.print = lambda text, flush: Line.objects.create(text=text)
+"""
+DJANGO_WITH_DATABASE = "gunicorn --bind fd://{} --config python:shop shop:application"
+DJANGO_CONNECTIONS = "pg_stat_activity WHERE backend_type = 'client backend' AND pid != pg_backend_pid()"
+
+Query = Callable[[str], list[tuple[object, ...]]]
+
+
+@pytest.fixture
+def query(monkeypatch: pytest.MonkeyPatch) -> Iterator[Query]:
+    """Run PostgreSQL, and write the module `shop`: the Django example, which stores its lines instead of printing."""
+    import psycopg
+
+    Path("shop.py").write_text(QUERIES_AT_EACH_PRINT)
+    with running_postgresql() as host, psycopg.connect(host=host, user="postgres", autocommit=True) as database:
+        monkeypatch.setenv("PGHOST", host)
+        database.execute("CREATE TABLE shop_line (id serial, text text)")
+        yield lambda statement: database.execute(statement).fetchall()
+
+
+@pytest.mark.needs("postgresql")
+def test_django_job_succeeds_after_the_database_has_ended_its_connection(
+    query: Query, client: Client, listener: socket.socket, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    max_age = 3  # seconds; with Django's default of 0, no connection would be left for the database to end
+    monkeypatch.setenv("CONN_MAX_AGE", str(max_age))
+    jobs = client.queue("/web/mails")
+
+    with running(DJANGO_WITH_DATABASE.format(listener.fileno()), listener.fileno()) as until:
+        jobs.put(b"0")
+        until(lambda: len(query("SELECT * FROM shop_line")) == 2 and jobs.size() == 0)  # the job and the leader
+        assert query(f"SELECT pg_terminate_backend(pid) FROM {DJANGO_CONNECTIONS}") == [(True,), (True,)]
+
+        jobs.put(b"0", delay=max_age)
+
+        until(lambda: jobs.size() == 0)
+        assert len(query("SELECT * FROM shop_line")) == 3
+
+
+@pytest.mark.needs("postgresql")
+def test_idle_django_job_and_leader_keep_no_database_connection(
+    query: Query, client: Client, listener: socket.socket, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("CONN_MAX_AGE", "0")  # Django's default, and the only value that its pool allows
+
+    with running(DJANGO_WITH_DATABASE.format(listener.fileno()), listener.fileno()) as until:
+        client.queue("/web/mails").put(b"0")
+        until(lambda: len(query("SELECT * FROM shop_line")) == 2)  # the job and the leader
+
+        until(lambda: query(f"SELECT pid FROM {DJANGO_CONNECTIONS}") == [])
+
+
+LOCKS_IN_AN_ASYNC_VIEW = """
+from asgiref.sync import sync_to_async
+from django.conf import settings
+from django.core.asgi import get_asgi_application
+from django.http import HttpResponse
+from django.urls import path
+from coord_client.sync import client_per_process, connect
+
+get_client = client_per_process(connect)
+
+def work(name):
+    with get_client().lock(f"/locks/{name}", timeout=60):
+        return "done"
+
+async def view(request, name):
+    return HttpResponse(await sync_to_async(work)(name))
+
+urlpatterns = [path("<name>", view)]
+settings.configure(ROOT_URLCONF=__name__, ALLOWED_HOSTS=["127.0.0.1"])
+application = get_asgi_application()
+"""
+
+
+def test_async_django_views_that_wait_for_a_lock_block_no_other_request(
+    client: Client, listener: socket.socket
+) -> None:
+    Path("shop.py").write_text(LOCKS_IN_AN_ASYNC_VIEW)
+    busy = client.lock("/locks/busy")
+    waiters = 40  # more than the threads of asyncio's default executor
+
+    descriptor = listener.fileno()
+    with (
+        running(f"uvicorn --fd {descriptor} shop:application", descriptor) as until,
+        ThreadPoolExecutor(waiters) as pool,
+    ):
+        with busy:
+            requests = [pool.submit(post, listener, "/busy") for _ in range(waiters)]
+            until(lambda: len(busy.contenders()) == 1 + waiters)
+
+            assert post(listener, "/free") == "done"
+
+        assert {request.result(TEST_TIMEOUT) for request in requests} == {"done"}
 
 
 USES_COORD_BEFORE_THE_FORK = """
