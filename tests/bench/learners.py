@@ -25,6 +25,7 @@ from tests.platform.processes import resident_of
 VOTERS: Final = 3
 LEARNERS: Final = 0, 1, 2, 4
 WARMUP: Final = 0.2  # seconds
+MIN_OPERATIONS: Final = 10  # for each session; with fewer, the operations in flight distort the costs per write
 WRITES: Final = {"writes of 1 client": Scenario("set", 1, 1), "writes of 64 clients": Scenario("set", 64, 1)}
 READS: Final = {"plain reads": Scenario("get", 64, 1), "reads after `sync`": Scenario("sync+get", 64, 1)}
 
@@ -70,17 +71,24 @@ class Leader(NamedTuple):
         return Usage(time.monotonic(), exact_cpu_of(self.pid), sum(map(int, sent)))
 
     def usage_during(self, scenario: Scenario, servers: Sequence[Address], duration: float) -> tuple[Usage, int]:
-        """Run a load against `servers`. Return the leader's usage, and the number of operations."""
+        """Run a load against `servers`. Return the leader's usage, and the number of operations.
+
+        On a busy machine, the load is repeated for longer until it has completed `MIN_OPERATIONS` for each session.
+        """
         readings = []
 
         def meter() -> float:
             readings.append(self.usage())
             return readings[-1].cpu_seconds
 
-        measured = run_scenario(servers, scenario, warmup=WARMUP, duration=duration, meter=meter)
-        if measured.errors or not measured.latencies.count:
-            raise LoadError(f"the load failed: {measured}")
-        return readings[-1].since(readings[0]), measured.latencies.count
+        for factor in (1, 4, 16):
+            readings.clear()
+            measured = run_scenario(servers, scenario, warmup=WARMUP, duration=factor * duration, meter=meter)
+            if measured.errors:
+                break
+            if measured.latencies.count >= MIN_OPERATIONS * scenario.sessions:
+                return readings[-1].since(readings[0]), measured.latencies.count
+        raise LoadError(f"the load failed: {measured}")
 
 
 def run_loads(leader: Leader, read_servers: Sequence[Address], duration: float) -> Figures:

@@ -20,8 +20,9 @@ def test_same_seed_gives_same_run() -> None:
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("runs", ["few", pytest.param("all", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("runs", ["few", pytest.param("all", marks=[pytest.mark.slow, pytest.mark.timeout(900)])])
 def test_runs_differ_by_seed_and_not_by_hash_seed(runs: str) -> None:
+    """The runs only compute, so a busy machine needs many times as long. The timeout is only meant to end a hang."""
     result = subprocess.run(
         [sys.executable, "-c", f"from tests.sim.digests import digests; print(*digests({runs!r}))"],
         cwd=Path(__file__).parents[2],
@@ -29,7 +30,6 @@ def test_runs_differ_by_seed_and_not_by_hash_seed(runs: str) -> None:
         capture_output=True,
         text=True,
         check=True,
-        timeout=100,
     )
 
     assert result.stdout.split() == digests(runs)
