@@ -336,6 +336,7 @@ settings.DATABASES["default"] = {
     "NAME": "postgres",
     "USER": "postgres",
     "CONN_MAX_AGE": int(os.environ["CONN_MAX_AGE"]),
+    "CONN_HEALTH_CHECKS": True,
 }
 
 class Line(models.Model):
@@ -368,28 +369,33 @@ def query(monkeypatch: pytest.MonkeyPatch) -> Iterator[Query]:
 def test_django_job_succeeds_after_the_database_has_ended_its_connection(
     query: Query, client: Client, listener: socket.socket, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    max_age = 3  # seconds; with Django's default of 0, no connection would be left for the database to end
-    monkeypatch.setenv("CONN_MAX_AGE", str(max_age))
+    monkeypatch.setenv(
+        "CONN_MAX_AGE", "600"
+    )  # with Django's default of 0, the database would find no connection to end
     jobs = client.queue("/web/mails")
 
     with running(DJANGO_WITH_DATABASE.format(listener.fileno()), listener.fileno()) as until:
         jobs.put(b"0")
         until(lambda: len(query("SELECT * FROM shop_line")) == 2 and jobs.size() == 0)  # the job and the leader
-        assert query(f"SELECT pg_terminate_backend(pid) FROM {DJANGO_CONNECTIONS}") == [(True,), (True,)]
+        assert query(f"SELECT pg_terminate_backend(pid, 60000) FROM {DJANGO_CONNECTIONS}") == [(True,), (True,)]
 
-        jobs.put(b"0", delay=max_age)
+        jobs.put(b"0")
 
         until(lambda: jobs.size() == 0)
         assert len(query("SELECT * FROM shop_line")) == 3
 
 
 @pytest.mark.needs("postgresql")
+@pytest.mark.parametrize("worker_class", ["sync", "gevent"])
 def test_idle_django_job_and_leader_keep_no_database_connection(
-    query: Query, client: Client, listener: socket.socket, monkeypatch: pytest.MonkeyPatch
+    worker_class: str, query: Query, client: Client, listener: socket.socket, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("CONN_MAX_AGE", "0")  # Django's default, and the only value that its pool allows
+    if worker_class == "gevent":
+        Path("shop.py").write_text("from gevent import monkey; monkey.patch_all()" + QUERIES_AT_EACH_PRINT)
+    command = f"{DJANGO_WITH_DATABASE} --worker-class {worker_class}"
 
-    with running(DJANGO_WITH_DATABASE.format(listener.fileno()), listener.fileno()) as until:
+    with running(command.format(listener.fileno()), listener.fileno()) as until:
         client.queue("/web/mails").put(b"0")
         until(lambda: len(query("SELECT * FROM shop_line")) == 2)  # the job and the leader
 
