@@ -1,4 +1,7 @@
-"""Full disks: servers refuse writes that need space, keep sessions and deletions working, and recover by themselves."""
+"""Full disks: servers refuse writes that need space, keep sessions and deletions working, and recover by themselves.
+
+Commands that write files explain a full disk, and succeed when they are repeated with room.
+"""
 
 import os
 import subprocess
@@ -8,10 +11,18 @@ from pathlib import Path
 
 import pytest
 import trio
+from click.testing import CliRunner
 
+from coord.cli import main
+from coord.core.raft.types import MemberId
+from coord.server.storage.errors import UnfinishedImport
+from coord.server.storage.files import RealFiles
+from coord.server.storage.store import Store
 from coord.testing.local.cluster import running
 from coord_client import Client, connect
 from coord_protocol.errors import QuotaExceeded
+from tests.backup.building import OldCluster
+from tests.backup.zookeeper_import.sample_files import snapshot, written
 from tests.cli.commands import Ended, Shell
 from tests.cli.processes import coord
 
@@ -28,6 +39,10 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
         pytest.skip("cannot mount a small file system here")
     yield tmp_path
     subprocess.run(["umount", "-l", str(tmp_path)], check=True)
+
+
+def resize(disk: Path, limits: str) -> None:
+    subprocess.run(["mount", "-o", f"remount,{limits}", disk], check=True)
 
 
 async def fill(client: Client) -> None:
@@ -59,7 +74,7 @@ async def test_cluster_survives_full_disks(small_disk: Path) -> None:
                 await fill(other)  # the servers share the disk, and their snapshots may have made a little room
         assert all(process.poll() is None for process in cluster.processes.values())
 
-        subprocess.run(["mount", "-o", "remount,size=600m", str(small_disk)], check=True)
+        resize(small_disk, "size=600m")
         await create_when_there_is_room(client, "/new")
 
 
@@ -110,9 +125,41 @@ async def test_backup_comes_from_a_member_with_room(small_disk: Path, tmp_path_f
             assert await trio.to_thread.run_sync(command.wait) == 0
 
 
+@pytest.mark.ci
+@pytest.mark.parametrize("limit", ["size=64k", "nr_inodes=5", "nr_inodes=6", "nr_inodes=7"])
+@pytest.mark.parametrize("command", ["restore saved.snap", "restore old --yes", "admin migrate . --log-dir version-2"])
+def test_restore_or_migration_explains_a_full_disk_and_can_be_repeated(
+    small_disk: Path,
+    tmp_path_factory: pytest.TempPathFactory,
+    monkeypatch: pytest.MonkeyPatch,
+    command: str,
+    limit: str,
+) -> None:
+    monkeypatch.chdir(tmp_path_factory.mktemp("sources"))
+    old_cluster = OldCluster()
+    old_cluster.client.create("/large", bytes(100_000))
+    old_cluster.save(Path("saved.snap"), old_cluster.last)
+    old_cluster.member(Path("old"), 1, old_cluster.last)
+    written(Path(), {"snapshot.5": snapshot().znode("/large", data=bytes(100_000)).finished()})
+    data = str(small_disk / "data")
+    arguments = [*command.split(), "--data", data]
+    resize(small_disk, limit)
+
+    failed = CliRunner().invoke(main, arguments, catch_exceptions=False)
+
+    assert failed.exit_code == 1
+    assert f"{data} failed: No space left on device" in failed.stderr
+    assert "run the command again" in failed.stderr
+    resize(small_disk, "size=220m,nr_inodes=100")
+    with pytest.raises(UnfinishedImport):
+        Store.open(RealFiles(data), MemberId(1))
+    assert CliRunner().invoke(main, arguments, catch_exceptions=False).exit_code == 0
+    Store.open(RealFiles(data), MemberId(1)).close()
+
+
 @pytest.mark.parametrize("command", ["demo", "demo tour --quick"])
 async def test_demo_without_space_names_tmpdir(small_disk: Path, command: str) -> None:
-    await trio.run_process(["mount", "-o", "remount,size=20m", small_disk])
+    resize(small_disk, "size=20m")
 
     async with coord(*command.split(), directory=small_disk) as demo:
         assert await demo.wait() == 1

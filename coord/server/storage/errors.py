@@ -133,9 +133,15 @@ class DamagedFile(StorageError):
 class DiskFailed(StorageError):
     """A disk operation failed. The process must end; recovery at the next start finds out what the disk contains."""
 
-    def __init__(self, directory: str, doing: str, cause: OSError) -> None:
+    def __init__(self, directory: str, doing: str, cause: OSError, remedy: str = "") -> None:
+        """`remedy` replaces the advice for a server, if the process is another command."""
+        failure = f"{doing} in {directory} failed: {cause.strerror or cause}"
+        if remedy:
+            super().__init__(f"{failure}; {remedy}")
+            return
+
         if isinstance(cause, PermissionError):
             remedy = "The server's user must own this directory and all its files: correct that with `chown -R`"
         else:
             remedy = "The content of the disk is now unknown, so the server stops: check the disk and its free space"
-        super().__init__(f"{doing} in {directory} failed: {cause.strerror or cause}. {remedy}, then start again")
+        super().__init__(f"{failure}. {remedy}, then start again")
