@@ -15,7 +15,7 @@ from coord.core.state.log.commands import CannotApply, UnreadableLog, describe
 from coord.server.storage.files import RealFiles, StoppedFiles
 from coord.server.storage.identity import read_identity
 from coord.server.storage.recovery import LogRecovery
-from coord.server.storage.skipped import find_command, read_skipped, write_skipped
+from coord.server.storage.skipped import SKIPPED_NAME, find_command, read_skipped, write_skipped
 from coord.server.storage.trial import TrialFiles
 
 
@@ -46,7 +46,7 @@ def skip(*, index: int, directories: tuple[Path, ...], yes: bool) -> None:
         if not yes:
             click.confirm("Skip this entry on these members from now on?", abort=True, err=True)
         for files in opened:
-            write_skipped(files, {*read_skipped(files), index})
+            _record_skip(files, index)
 
 
 def _open_and_check(directory: Path, index: int, stack: ExitStack) -> RealFiles:
@@ -81,3 +81,16 @@ def _require_failure(directory: Path, index: int) -> None:
             " start, rebuild the cluster with `coord restore DIRECTORY`",
             ExitCode.NO,
         )
+
+
+def _record_skip(files: RealFiles, index: int) -> None:
+    """Add `index` to the skipped entries of a locked directory. Raises `Failure` if the disk refuses the write."""
+    indexes = {*read_skipped(files), index}
+    try:
+        write_skipped(files, indexes)
+    except OSError as error:
+        raise Failure(
+            f"{files.directory}/{SKIPPED_NAME} was not written: {error.strerror}; check the disk and its free space,"
+            " and run the command again before you start any member",
+            ExitCode.NO,
+        ) from None

@@ -14,6 +14,7 @@ from coord.server.storage.skipped import read_skipped
 from coord.server.storage.store import Store
 from coord.testing.local.ports import free_ports
 from coord_client.sync import connect
+from tests.backup.building import OldCluster
 from tests.cli.commands import Shell
 from tests.core.state import make
 from tests.servers import coord_command, serving
@@ -45,8 +46,8 @@ def add_poison(directory: str) -> int:
         store.close()
 
 
-def skip_with_defect(index: int, directory: str) -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-c", WITH_DEFECT, "admin", "skip", str(index), directory, "--yes"]
+def skip_with_defect(index: int, directory: str, program: str = WITH_DEFECT) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, "-c", program, "admin", "skip", str(index), directory, "--yes"]
     return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
 
 
@@ -79,3 +80,19 @@ def test_only_the_failing_entry_is_skipped(tmp_path: Path) -> None:
     with serving(serve, address, tmp_path):
         assert shell.coord("get", "/a").text == "kept"
         assert shell.ask("admin", "skip", str(index), data, "--yes").code == 1, "the directory is in use"
+
+
+def test_failed_write_names_the_directory_and_can_be_repeated(tmp_path: Path) -> None:
+    """The directories may be on several disks, and the error of a failed write has no file name."""
+    old_cluster = OldCluster()
+    data = str(old_cluster.member(tmp_path / "data", ONE, old_cluster.last))
+    index = add_poison(data)
+    without_room = f"import resource; resource.setrlimit(resource.RLIMIT_FSIZE, (0, 0)){WITH_DEFECT}"
+
+    failed = skip_with_defect(index, data, without_room)
+
+    assert failed.returncode == 1
+    assert f"Error: {data}/skipped.json was not written: File too large" in failed.stderr
+    assert read_skipped(StoppedFiles(data)) == []
+    assert skip_with_defect(index, data).returncode == 0
+    assert read_skipped(StoppedFiles(data)) == [index]
