@@ -157,6 +157,17 @@ def test_restore_or_migration_explains_a_full_disk_and_can_be_repeated(
     Store.open(RealFiles(data), MemberId(1)).close()
 
 
+@pytest.mark.ci
+async def test_server_explains_a_full_disk_at_its_start_and_continues_with_room(small_disk: Path) -> None:
+    data = small_disk / "data"
+    resize(small_disk, "size=4k")
+
+    async with coord("serve", "--data", str(data), "--client", "127.0.0.1:0", directory=small_disk) as server:
+        await server.until_printed(f"{data}: No space left on device")
+        resize(small_disk, "size=220m")
+        await server.until_printed("serves clients")
+
+
 @pytest.mark.parametrize("command", ["demo", "demo tour --quick"])
 async def test_demo_without_space_names_tmpdir(small_disk: Path, command: str) -> None:
     resize(small_disk, "size=20m")

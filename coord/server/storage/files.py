@@ -22,6 +22,8 @@ All methods block. Two threads must not call them at the same time, but a subdir
 """
 
 import errno
+import logging
+import math
 import os
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -38,6 +40,8 @@ from coord.platform.files import (
 )
 from coord.server.storage.errors import DirectoryInUse
 
+log = logging.getLogger("coord.server")
+
 LOCK_NAME = "lock"
 
 BIRTHMARK_NAME = ".birthmark"
@@ -52,6 +56,7 @@ VOLUME_ENTRIES = frozenset({
 """Entries that a new volume can have, besides hidden entries such as `.snapshot` and `.zfs`."""
 
 FULL_PAUSE = 0.5  # seconds between attempts to write to a full disk
+_FULL_WARNING_INTERVAL = 60.0  # seconds between the warnings about these attempts
 
 
 class ReadableFiles(Protocol):
@@ -144,6 +149,7 @@ class RealFiles:
         because the server can continue without new snapshots."""
         self.directory = directory
         self.waits_for_room = waits_for_room
+        self._warned_at = -math.inf
         self._lock: int | None = None
         self._open: _OpenFile | None = None
         """The file that was written last, usually the last segment of the log. Only this file is kept open."""
@@ -236,6 +242,9 @@ class RealFiles:
         `error`."""
         if error.errno != errno.ENOSPC or not self.waits_for_room:
             raise error
+        if time.monotonic() >= self._warned_at + _FULL_WARNING_INTERVAL:
+            self._warned_at = time.monotonic()
+            log.warning("cannot write to %s: %s; waiting until the disk has room", self.directory, error.strerror)
         time.sleep(FULL_PAUSE)
 
     def close(self) -> None:
