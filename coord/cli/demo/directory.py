@@ -1,5 +1,6 @@
 """The temporary directory in which a demo's servers keep their data."""
 
+import errno
 import shutil
 import tempfile
 from collections.abc import Iterator
@@ -19,7 +20,10 @@ def temporary_directory() -> Iterator[Path]:
             yield directory
         except Exception as error:
             # A full disk has many symptoms: a refused write, a server or worker that ends, or no progress.
-            if shutil.disk_usage(directory).free >= SEGMENT_BYTES:
+            # A disk without inodes, or with an exhausted quota, may still have free bytes.
+            cause = first_leaf(error)
+            is_refused = isinstance(cause, OSError) and cause.errno in (errno.ENOSPC, errno.EDQUOT)
+            if not is_refused and shutil.disk_usage(directory).free >= SEGMENT_BYTES:
                 raise
             remedy = f"the demo ran out of space in {directory.parent}; set TMPDIR to a directory with 500 MB free"
-            raise Failure(f"{first_leaf(error)}\n{remedy}", ExitCode.NO) from None
+            raise Failure(f"{cause}\n{remedy}", ExitCode.NO) from None
