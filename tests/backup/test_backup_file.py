@@ -92,6 +92,20 @@ def test_newer_format_is_not_reported_as_damage(content: bytes, path: Path) -> N
         read(path)
 
 
+@pytest.mark.needs_linux("fdatasync")
+def test_backup_is_durable_before_it_gets_its_name(content: bytes, path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    syncs: list[tuple[object, bool]] = []
+    monkeypatch.setattr(os, "fdatasync", lambda file: syncs.append((os.fstat(file).st_size, path.exists())))
+    monkeypatch.setattr(os, "fsync", lambda directory: syncs.append((os.listdir(directory), path.exists())))
+
+    with closing(UnfinishedBackup(path)) as draft:
+        draft.write(0, content[:-1])
+        draft.write(len(content) - 1, content[-1:])  # short enough to stay in a buffer
+        draft.finish()
+
+    assert syncs == [(len(content), False), ([path.name], True)]
+
+
 def test_killed_backup_leaves_only_a_private_hidden_file(content: bytes, path: Path) -> None:
     """A process that is killed does not close its draft. A later backup can still have the same name."""
     with closing(UnfinishedBackup(path)) as killed:

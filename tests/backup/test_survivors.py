@@ -5,15 +5,20 @@ from pathlib import Path
 
 import pytest
 
-from coord.backup.bootstrap import load
+from coord.backup.bootstrap import load, machine_without_clients
 from coord.backup.errors import BootstrapError
-from coord.backup.survivors import Survivor, losses, most_up_to_date
+from coord.backup.survivors import Survivor, losses, most_up_to_date, salvage
+from coord.core.raft.membership import Configuration, Membership
 from coord.core.raft.ready import Persist
-from coord.core.raft.types import Integrity, MemberId
-from coord.server.storage.errors import CorruptLog, CorruptSnapshot, DirectoryInUse
+from coord.core.raft.types import Index, Integrity, MemberId
+from coord.server.storage.errors import CorruptLog, CorruptSnapshot, DamagedDirectory, DirectoryInUse
 from coord.server.storage.files import RealFiles, StoppedFiles
 from coord.server.storage.store import Store
-from tests.backup.building import OldCluster
+from tests.backup.building import CLUSTER, SEGMENT_BYTES, OldCluster
+from tests.server.storage.building import append, entry_batch
+from tests.server.storage.lives import entries, fetch, leaders_file, live_store, place, snapshot_path
+from tests.server.storage.simulated import SimulatedFiles
+from tests.server.storage.snapshot_files import log_begins_at_the_newest, two_snapshots
 
 
 @pytest.fixture(scope="module")
@@ -21,6 +26,10 @@ def old_cluster() -> OldCluster:
     old_cluster = OldCluster()
     old_cluster.fill(40)
     return old_cluster
+
+
+def ids(*numbers: int) -> tuple[MemberId, ...]:
+    return tuple(map(MemberId, numbers))
 
 
 def contents(directory: Path) -> dict[Path, bytes]:
@@ -122,3 +131,131 @@ def test_truncated_log_needs_intact_snapshot(old_cluster: OldCluster, tmp_path: 
 
     with pytest.raises(CorruptSnapshot, match=r"damaged: 0+30\.snap, 0+20\.snap"):
         Survivor(StoppedFiles(str(directory)))
+
+
+def test_directories_of_different_clusters_are_refused(old_cluster: OldCluster, tmp_path: Path) -> None:
+    """A member that has not learned the cluster id yet fits any cluster."""
+    first = Survivor(StoppedFiles(str(old_cluster.member(tmp_path / "1", 1, 5))))
+    files = SimulatedFiles()
+    store = Store.open(files, MemberId(2), SEGMENT_BYTES)
+    assert most_up_to_date([first, Survivor(files)]) is first
+
+    store.adopt_cluster(CLUSTER + 1)
+
+    with pytest.raises(BootstrapError, match="different clusters"):
+        most_up_to_date([first, Survivor(files)])
+
+
+def survivor_without_entries(member: int) -> Survivor:
+    files = SimulatedFiles()
+    Store.open(files, MemberId(member), SEGMENT_BYTES)
+    return Survivor(files)
+
+
+def test_second_directory_of_any_member_is_refused() -> None:
+    survivors = [survivor_without_entries(member) for member in (1, 2, 2)]
+
+    with pytest.raises(BootstrapError, match="not the only directory of member 2"):
+        most_up_to_date(survivors)
+    most_up_to_date(survivors[:2])
+
+
+@pytest.mark.parametrize(
+    ("configuration", "left", "has_majority"),
+    [
+        (Configuration(ids(1, 2, 3, 4)), (1, 2), False),
+        (Configuration(ids(1, 2, 3, 4)), (1, 2, 3), True),
+        (Configuration(ids(1, 2, 3), learners=ids(4, 5)), (1, 4, 5), False),
+        (Configuration(ids(1, 2, 3), learners=ids(4, 5)), (1, 2), True),
+        (Configuration(ids(3, 4, 5), outgoing=ids(1, 2, 3)), (1, 2), False),
+        (Configuration(ids(3, 4, 5), outgoing=ids(1, 2, 3)), (4, 5), False),
+        (Configuration(ids(3, 4, 5), outgoing=ids(1, 2, 3)), (2, 3, 4), True),
+    ],
+)
+def test_majority_is_more_than_half_of_each_set_of_voters(
+    configuration: Configuration, left: tuple[int, ...], has_majority: bool
+) -> None:
+    machine = machine_without_clients()
+    machine.members.membership = Membership(Index(1), configuration)
+
+    assert losses([survivor_without_entries(member) for member in left], machine).has_majority == has_majority
+
+
+def test_snapshot_that_is_ahead_of_the_log_replaces_the_log() -> None:
+    """The member crashed before it had restarted its log after the received snapshot."""
+    files = SimulatedFiles()
+    store = live_store(files)
+    store.write([append(*entries(1, 22))])
+    fetch(store, leaders_file(last=20, term=2))
+
+    survivor = Survivor(files)
+
+    assert (survivor.end, list(survivor.batches())) == (place(20, 2), [])
+    assert survivor.log_hash == store.snapshots.summary_at(place(20, 2)).log_hash
+
+
+def test_snapshot_of_another_log_is_refused() -> None:
+    files = SimulatedFiles()
+    store = live_store(files)
+    store.write([append(entry_batch(1, b"other"), *entries(2, 20))])
+    Survivor(files)
+
+    fetch(store, leaders_file(last=20, term=1))
+
+    with pytest.raises(CorruptLog, match="belongs to another log"):
+        Survivor(files)
+
+
+def test_snapshot_that_the_log_does_not_reach_is_not_used() -> None:
+    files = log_begins_at_the_newest()
+    assert Survivor(files).end == place(20, 2)
+
+    files.content(snapshot_path(20))[-1] ^= 1
+
+    with pytest.raises(CorruptSnapshot):
+        Survivor(files)
+
+
+@pytest.mark.parametrize("kept", ["log", "snapshots"])
+def test_directory_that_has_lost_half_of_its_files_is_damaged_and_can_be_salvaged(
+    old_cluster: OldCluster, tmp_path: Path, kept: str
+) -> None:
+    directory = old_cluster.member(tmp_path / "2", 2, 12, (10,))
+    for file in directory.glob("*.wal" if kept == "snapshots" else "snapshots/*.snap"):
+        file.unlink()
+    (directory / "identity.json").unlink()
+    before = contents(directory)
+    with pytest.raises(DamagedDirectory):
+        Survivor(StoppedFiles(str(directory)))
+
+    survivor = salvage(str(directory))
+
+    assert load(survivor).digest() == old_cluster.machine(10 if kept == "snapshots" else 12).digest()
+    assert survivor.identity.integrity == Integrity.LOST
+    assert contents(directory) == before
+
+
+def test_directory_that_has_lost_its_log_is_damaged() -> None:
+    """Its snapshot alone would look like an intact member with fewer entries."""
+    files = two_snapshots()
+    for name in files.names():
+        if name.endswith(".wal"):
+            files.remove(name)
+
+    with pytest.raises(DamagedDirectory, match="has lost its log"):
+        Survivor(files)
+
+
+@pytest.mark.parametrize("missing", [0, 5, -1], ids=["first", "middle", "last"])
+def test_log_with_a_missing_entry_is_not_loaded(
+    old_cluster: OldCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, missing: int
+) -> None:
+    survivor = Survivor(StoppedFiles(str(old_cluster.member(tmp_path / "1", 1, 10))))
+    batches = list(survivor.batches())
+    monkeypatch.setattr(survivor, "batches", lambda: iter(batches))
+    load(survivor)
+
+    del batches[missing]
+
+    with pytest.raises(BootstrapError, match="the data is damaged"):
+        load(survivor)

@@ -1,6 +1,7 @@
 """Every changed byte of a backup or of a member's data is found."""
 
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 from random import Random
 
@@ -8,8 +9,12 @@ import pytest
 
 from coord.backup.errors import BackupError
 from coord.backup.verification import verify
-from coord.server.storage.errors import StorageError
+from coord.core.raft.types import Integrity
+from coord.server.storage.errors import DamagedDirectory, DamagedFile, StorageError
+from coord.server.storage.files import RealFiles
 from tests.backup.building import OldCluster
+from tests.server.storage.building import open_store
+from tests.server.storage.lives import set_integrity
 
 
 def member(directory: Path) -> Path:
@@ -43,6 +48,33 @@ def test_changed_byte_is_found(build: Callable[[Path], Path], tmp_path: Path) ->
                 verify(path)
         file.write_bytes(content)
     assert "up to zxid 44, " in verify(path)
+
+
+@pytest.mark.parametrize(
+    ("pattern", "complaint"),
+    [("snapshots/*10.snap", "checksums"), ("snapshots/*20.snap", "checksums"), ("*.wal", "last write is not complete")],
+)
+def test_damage_that_a_start_would_pass_over_is_found(tmp_path: Path, pattern: str, complaint: str) -> None:
+    directory = member(tmp_path / "data")
+    assert "up to zxid 44, " in verify(directory)
+    file = max(directory.glob(pattern))
+    content = bytearray(file.read_bytes())
+    content[len(content.rstrip(b"\0")) - 1] ^= 1
+    file.write_bytes(content)
+
+    with pytest.raises(DamagedFile, match=f"{file.name}.*{complaint}"):
+        verify(directory)
+
+
+def test_member_that_has_lost_data_is_not_intact(tmp_path: Path) -> None:
+    directory = member(tmp_path / "data")
+    assert "up to zxid 44, " in verify(directory)
+
+    with closing(open_store(RealFiles(str(directory)))) as store:
+        store.write([set_integrity(Integrity.LOST)])
+
+    with pytest.raises(DamagedDirectory, match="has lost data"):
+        verify(directory)
 
 
 def test_other_directory_is_refused(tmp_path: Path) -> None:

@@ -1,10 +1,11 @@
 """Helpers for a member with snapshots. Each entry is one entry batch; the state is the list of all entries' data."""
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from coord.core.raft.ready import Persist
 from coord.core.raft.stored import Stored
-from coord.core.raft.types import EntryBatch, Index, LogId, MemberId, Term
+from coord.core.raft.types import EntryBatch, HardState, Index, Integrity, LogId, MemberId, Term
 from coord.core.replica.disk_requests import (
     BeginReceive,
     BeginSnapshot,
@@ -44,6 +45,14 @@ def state(batches: Sequence[EntryBatch]) -> list[bytes]:
 
 def restart(at: LogId, *appended: EntryBatch) -> Persist:
     return Persist(token=1, hard_state=None, truncate_from=None, batches=list(appended), restart_at=at)
+
+
+def set_values(values: dict[bytes, bytes]) -> Persist:
+    return Persist(token=1, hard_state=None, truncate_from=None, batches=[], values=values)
+
+
+def set_integrity(integrity: Integrity) -> Persist:
+    return Persist(token=1, hard_state=None, truncate_from=None, batches=[], integrity=integrity)
 
 
 def live_store(files: SimulatedFiles) -> Store:
@@ -111,6 +120,23 @@ def held(store: Store) -> list[bytes]:
     assert not stored.batches or stored.batches[0].first == stored.start.index + 1
     assert not follow or follow[0].first == stored.snapshot.index + 1, "no gap between the two"
     return [*store.read_state(), *state(follow)]
+
+
+class Content(NamedTuple):
+    """Everything that a start finds in a directory."""
+
+    entries: list[bytes]
+    snapshot: LogId
+    hard_state: HardState
+    values: dict[bytes, bytes]
+    cluster: int
+    integrity: Integrity
+
+
+def content_of(store: Store) -> Content:
+    """Return the content of a newly opened store."""
+    stored = store.stored
+    return Content(held(store), stored.snapshot, stored.hard_state, stored.values, store.cluster_id, stored.integrity)
 
 
 def snapshot_path(index: int, ending: str = "snap") -> str:

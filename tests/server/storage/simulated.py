@@ -1,7 +1,11 @@
 """Access to a simulated disk (`coord.testing.sim.servers.disk`) that counts each call, and can crash or fail at a
 chosen one."""
 
+import errno
+import os
+from collections.abc import Iterator
 from copy import deepcopy
+from itertools import count
 from random import Random
 
 from coord.testing.sim.servers.disk import DiskImage, PowerLost, Survives
@@ -17,12 +21,14 @@ class SimulatedFiles:
     """
 
     def __init__(self, image: DiskImage | None = None, root: "SimulatedFiles | None" = None) -> None:
-        """`root`: top directory of a subdirectory. Its `operations`, `crash_at` and `errors` apply to both."""
+        """`root`: top directory of a subdirectory. Its count of calls and its faults apply to both."""
         self.directory = "/simulated"
         self.operations = 0
         """Number of calls so far."""
         self.crash_at: int | None = None
         """Number of the call, from 0, that raises `PowerLost` instead of being executed."""
+        self.fail_at: dict[int, OSError] = {}
+        """Error that a single call raises, by the call's number. The call removes its error."""
         self.errors: dict[str, OSError] = {}
         """Error that each call of a method raises, by the method's name."""
         self._image = image or DiskImage(_UNUSED_RNG)
@@ -59,7 +65,11 @@ class SimulatedFiles:
         return files
 
     def write(self, name: str, offset: int, data: bytes) -> None:
-        image = self._step("write")
+        try:
+            image = self._step("write")
+        except OSError:
+            self._image.write(name, offset, bytes(data[: len(data) // 4]))  # a failed write may have begun
+            raise
         assert offset + len(data) <= len(image.names[name].cached), "`write` must not make a file longer"
         image.write(name, offset, bytes(data))
 
@@ -101,12 +111,19 @@ class SimulatedFiles:
         root = self._root
         if root.operations == root.crash_at:
             raise PowerLost
+        error = root.fail_at.pop(root.operations, None)
         root.operations += 1
+        if error is not None:
+            raise error
         if method in root.errors:
             raise root.errors[method]
         return self._image
 
     # -- for the test
+
+    def fail_call(self, number: int, code: int = errno.EIO) -> None:
+        """Let one call fail with an error code. The next call has the number 0."""
+        self.fail_at[self.operations + number] = OSError(code, os.strerror(code))
 
     def after_kill(self) -> "SimulatedFiles":
         """Return the files after the process was killed: all writes are visible, but not more durable than before."""
@@ -148,6 +165,12 @@ def _synced_copy(image: DiskImage) -> DiskImage:
     return copy
 
 
+def call_numbers() -> Iterator[int]:
+    """Yield 0, 1, 2, … to a loop that gives each call a fault in turn, and that ends when no such call is left."""
+    yield from range(1000)
+    raise AssertionError("the operation does not end")
+
+
 def everything() -> bool:
     """All writes survive the crash, synced or not."""
     return True
@@ -156,6 +179,12 @@ def everything() -> bool:
 def nothing() -> bool:
     """Only synced writes survive the crash."""
     return False
+
+
+def all_but_first() -> Survives:
+    """Only the earliest unsynced change is lost, as if the disk had reordered the changes."""
+    changes = count()
+    return lambda: next(changes) > 0
 
 
 def some(seed: int) -> Survives:

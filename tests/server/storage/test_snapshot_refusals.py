@@ -1,12 +1,18 @@
 """Invalid snapshots are refused: damaged ones, and those of other files, releases or clusters."""
 
-import pytest
+from hashlib import sha256
 
-from coord.core.raft.types import MemberId
+import pytest
+from msgspec.structs import replace
+
+from coord.core.proofs import HASH_BYTES
+from coord.core.raft.types import LogId, MemberId
 from coord.core.replica.disk_requests import ChunkRead, SnapshotReceived
 from coord.server.storage.errors import CorruptIdentity, CorruptSnapshot, NewerFormat
+from coord.server.storage.files import replace_file
 from coord.server.storage.hash_chain import EMPTY_SUMMARY
-from coord.server.storage.snapshot_format import PIECE_HEAD
+from coord.server.storage.snapshot_files import intact_head
+from coord.server.storage.snapshot_format import END, END_DATA, HEAD, PIECE_HEAD, STATE, encode_piece, name_of
 from coord.server.storage.store import Store
 from tests.server.storage.building import append
 from tests.server.storage.lives import (
@@ -25,6 +31,8 @@ from tests.server.storage.lives import (
 )
 from tests.server.storage.simulated import SimulatedFiles
 from tests.server.storage.snapshot_files import NEW, OLD, log_begins_at_the_newest, two_snapshots
+
+LEADERS = leaders_file()
 
 
 def extents(data: bytes | bytearray) -> list[tuple[int, int]]:
@@ -73,9 +81,62 @@ def test_missing_snapshots_are_reported() -> None:
         live_store(files)
 
 
-def test_snapshots_without_identity_are_refused() -> None:
+def test_snapshot_under_the_name_of_another_index_is_not_used() -> None:
+    files = two_snapshots()
+    files.content(NEW)[:] = files.content(OLD)
+
+    assert live_store(files).snapshots.damaged == [NEW.partition("/")[2]]
+
+
+def piece(number: int, kind: int, data: bytes) -> bytes:
+    return encode_piece(LEADERS.id, number, kind, data)
+
+
+def ended(*pieces: bytes) -> bytes:
+    """Return a file of these pieces and the END piece that matches them."""
+    content = b"".join(pieces)
+    return content + piece(len(pieces), END, END_DATA.pack(len(pieces), sha256(content).digest()))
+
+
+HEAD_PIECE = LEADERS.data[: extents(LEADERS.data)[0][1]]
+HEAD_DATA = HEAD_PIECE[PIECE_HEAD.size :]
+STATE_PIECE = piece(1, STATE, b"state")
+VALID_FILE = ended(HEAD_PIECE, STATE_PIECE)
+INVALID_FILES = {
+    "no end": HEAD_PIECE + STATE_PIECE,
+    "piece after the end": VALID_FILE + piece(3, STATE, b"more"),
+    "exchanged piece": VALID_FILE.replace(STATE_PIECE, piece(1, STATE, b"other")),
+    "wrong checksum": ended(HEAD_PIECE, STATE_PIECE.replace(b"state", b"other")),
+    "wrong magic": ended(HEAD_PIECE, b"X" + STATE_PIECE[1:]),
+    "piece of another file": ended(HEAD_PIECE, encode_piece(LEADERS.id + 1, 1, STATE, b"state")),
+    "piece of another position": ended(HEAD_PIECE, piece(2, STATE, b"state")),
+    "unknown kind": ended(HEAD_PIECE, piece(1, 9, b"state")),
+    "second head": ended(HEAD_PIECE, piece(1, HEAD, HEAD_DATA)),
+    "state in place of the head": ended(piece(0, STATE, HEAD_DATA), STATE_PIECE),
+    "short head": ended(piece(0, HEAD, HEAD_DATA[:10]), STATE_PIECE),
+    "head without a peak": ended(piece(0, HEAD, HEAD_DATA[:-HASH_BYTES]), STATE_PIECE),
+}
+"""Files that each break one rule of the format."""
+
+
+@pytest.mark.parametrize("flaw", INVALID_FILES)
+def test_stored_file_that_breaks_the_format_is_damaged(flaw: str) -> None:
+    files = SimulatedFiles()
+    name = name_of(LEADERS.log_id)
+
+    replace_file(files, name, INVALID_FILES[flaw])
+    assert intact_head(files, name) is None
+
+    replace_file(files, name, VALID_FILE)
+    assert intact_head(files, name) is not None
+
+
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_snapshots_without_identity_are_refused(is_damaged: bool) -> None:
     """The member's vote is lost as well."""
     files = two_snapshots()
+    for name in (OLD, NEW) if is_damaged else ():
+        files.content(name).clear()
     for name in files.names():
         files.remove(name)
 
@@ -103,9 +164,6 @@ def test_unfinished_snapshot_is_deleted_at_start() -> None:
 
 
 # Snapshots from another member
-
-
-LEADERS = leaders_file()
 
 
 def receiver() -> tuple[SimulatedFiles, Store]:
@@ -153,6 +211,33 @@ def test_existing_snapshot_is_not_sent_again() -> None:
 def refused(store: Store, data: bytes) -> SnapshotReceived:
     ask(store, LEADERS.log_id)
     return receive(store, ChunkRead(MemberId(0), LEADERS.log_id, LEADERS.id, len(data), 0, data))
+
+
+@pytest.mark.parametrize("flaw", INVALID_FILES)
+def test_received_file_that_breaks_the_format_is_refused(flaw: str) -> None:
+    _, store = receiver()
+
+    assert "is damaged" in refused(store, INVALID_FILES[flaw]).refusal
+    assert refused(store, VALID_FILE).is_whole
+
+
+@pytest.mark.parametrize("offered", [place(21, 2), place(20, 3)], ids=["index", "term"])
+def test_snapshot_of_another_position_than_the_offered_one_is_refused(offered: LogId) -> None:
+    _, store = receiver()
+
+    assert "is damaged" in fetch(store, replace(LEADERS, log_id=offered)).refusal
+    assert fetch(store, LEADERS).is_whole
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+@pytest.mark.parametrize("cluster", [CLUSTER, CLUSTER + 1])
+def test_member_accepts_only_snapshots_of_its_cluster(cluster: int, is_restarted: bool) -> None:
+    files, store = receiver()
+    store.adopt_cluster(cluster)
+    if is_restarted:
+        store = live_store(files)
+
+    assert fetch(store, LEADERS).is_whole == (cluster == CLUSTER)
 
 
 def test_swapped_pieces_are_refused() -> None:

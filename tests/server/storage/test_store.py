@@ -1,11 +1,14 @@
 """A data directory belongs to one member and one process, and survives crashes and disk errors."""
 
 import errno
+import json
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
 
 import pytest
 
+from coord.core.raft.ready import Persist
 from coord.core.raft.stored import Stored
 from coord.core.raft.types import EntryBatch, HardState, MemberId, Term
 from coord.server.storage.errors import (
@@ -19,8 +22,8 @@ from coord.server.storage.errors import (
 from coord.server.storage.files import Files, RealFiles
 from coord.server.storage.store import Store
 from coord.testing.sim.servers.disk import PowerLost
-from tests.server.storage.building import ME, append, entry_batch, open_store, stored, truncate, vote
-from tests.server.storage.simulated import SimulatedFiles, everything, nothing, some
+from tests.server.storage.building import ME, SEGMENT_BYTES, append, entry_batch, open_store, stored, truncate, vote
+from tests.server.storage.simulated import SimulatedFiles, all_but_first, call_numbers, everything, nothing, some
 
 IDENTITY = "identity.json"
 CLUSTER = 0xC0FFEE
@@ -49,14 +52,13 @@ def test_store_finds_earlier_data() -> None:
     assert store.incarnation > before
 
 
-@pytest.mark.ci
 def test_incarnation_never_repeats() -> None:
     """Neither on another directory, nor on a copy of an earlier one, nor when the clock was set back."""
     files = SimulatedFiles()
     times = iter([100, 100, 50, 200, 300, 400])
 
     def start(files: SimulatedFiles) -> tuple[int, int]:
-        store = Store.open(files, ME, clock=lambda: next(times))
+        store = Store.open(files, ME, SEGMENT_BYTES, clock=lambda: next(times))
         return store.incarnation_before, store.incarnation
 
     assert [start(files) for _ in range(3)] == [(0, 100), (100, 101), (101, 102)]
@@ -72,6 +74,17 @@ def test_damage_after_close_is_found() -> None:
     store = open_store(files)
     store.write([append(entry_batch(1, b"acknowledged"))])
     store.close()
+    content = files.content("0000000001.wal")
+    content[content.index(b"acknowledged")] ^= 1
+
+    with pytest.raises(CorruptLog, match="index 1"):
+        open_store(files)
+
+
+def test_damage_after_the_start_that_follows_a_crash_is_found() -> None:
+    files = SimulatedFiles()
+    open_store(files).write([append(entry_batch(1, b"acknowledged"))])
+    open_store(files)
     content = files.content("0000000001.wal")
     content[content.index(b"acknowledged")] ^= 1
 
@@ -133,9 +146,24 @@ def test_changed_byte_in_identity_is_found() -> None:
                 open_store(rotten)
 
 
-def test_log_without_identity_is_refused() -> None:
+@pytest.mark.parametrize("name", ["member", "cluster", "incarnation", "directory", "integrity", "birth", "format"])
+def test_edited_identity_is_refused(name: str) -> None:
     files = SimulatedFiles()
-    open_store(files).write([append(entry_batch(1))])
+    open_store(files)
+    identity = json.loads(files.content(IDENTITY))
+    files.content(IDENTITY)[:] = json.dumps(identity | {name: -1}).encode()
+
+    with pytest.raises(CorruptIdentity, match="does not match its checksum"):
+        open_store(files)
+
+    files.content(IDENTITY)[:] = json.dumps(identity).encode()
+    open_store(files)
+
+
+@pytest.mark.parametrize("written", [append(entry_batch(1)), vote(1, 2), vote(1, None)], ids=["entry", "vote", "term"])
+def test_log_without_identity_is_refused(written: Persist) -> None:
+    files = SimulatedFiles()
+    open_store(files).write([written])
     files.remove(IDENTITY)
 
     with pytest.raises(CorruptIdentity, match="is missing, though there is a log"):
@@ -308,6 +336,24 @@ def test_pages_are_rewritten_after_failed_sync() -> None:
     assert stored(after).batches == [entry_batch(1)]
 
     assert stored(after.after_crash(nothing)).batches == [entry_batch(1)]
+
+
+def test_start_writes_its_mark_only_when_the_recovered_log_is_durable() -> None:
+    """If a power failure kept the mark but not the batch before it, the log would look damaged."""
+    killed = SimulatedFiles()
+    store = open_store(killed)
+    killed.errors["sync"] = OSError(errno.EIO, "Input/output error")
+    with pytest.raises(DiskFailed):
+        store.write([append(entry_batch(1))])
+
+    for number in call_numbers():
+        files = killed.after_kill()
+        files.crash_at = number
+        with suppress(PowerLost):
+            open_store(files)
+            break
+
+        assert stored(files.after_crash(all_but_first())).batches in ([], [entry_batch(1)])
 
 
 def test_failed_write_of_identity_stops_store() -> None:
