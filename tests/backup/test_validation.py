@@ -13,16 +13,19 @@ from click.testing import CliRunner, Result
 from coord.backup.backup_file import Backup
 from coord.backup.bootstrap import bootstrap_member, load
 from coord.backup.errors import BootstrapError
-from coord.backup.validation import validate
+from coord.backup.validation import check_possible, validate
 from coord.backup.verification import verify
 from coord.cli.recovery.restore import restore
+from coord.core.raft.types import MAX_NUMBER
 from coord.core.state.log.command_bodies import AcquireLease
 from coord.core.state.outcomes import Created
+from coord.core.state.restore import INDEX_JUMP
 from coord.core.state.snapshots import HEAD, LEASES, ZNODES
 from coord.core.state.subtrees.crdt.delta import Delta, DeltaId
 from coord.core.state.subtrees.crdt.entries import Element, Entry, Highest, Sum, Text
 from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH, STATS
 from coord.server.storage.files import RealFiles
+from coord_protocol.leases import MAX_LEASE_TTL_MS
 from coord_protocol.policies import POLICY_PATH
 from tests.backup.building import OldCluster, is_reserved, new_member
 from tests.core.state import make
@@ -222,6 +225,57 @@ def test_contradictory_backup_is_refused(old_cluster: OldCluster, tmp_path: Path
     assert result.exit_code == 1
     assert result.stderr.startswith("Error: "), result.exception
     assert is_reserved(tmp_path / "new")
+
+
+def test_state_without_room_for_new_zxids_is_refused(old_cluster: OldCluster) -> None:
+    machine = old_cluster.machine(old_cluster.last)
+    machine.applied_index = MAX_NUMBER // 2 - INDEX_JUMP
+
+    with pytest.raises(BootstrapError, match="no zxids are left"):
+        validate(machine)
+    machine.applied_index -= 1
+    assert validate(machine) == []
+
+
+@pytest.mark.parametrize(
+    ("forge", "problem"),
+    [
+        pytest.param(lambda excess: with_znode("/app", creates=2**53 - 1 + excess), "children", id="counter"),
+        pytest.param(lambda excess: with_znode("/app", ctime=2**44 - 1 + excess), "has a time", id="ctime"),
+        pytest.param(lambda excess: with_znode("/app", mtime=2**44 - 1 + excess), "has a time", id="mtime"),
+        pytest.param(lambda excess: with_field(HEAD, [3], 2**53 - 1 + excess), "lease clock", id="clock"),
+        pytest.param(
+            lambda excess: with_field(LEASES, [1, 1, 1], MAX_LEASE_TTL_MS + excess), "lasts longer", id="timeout"
+        ),
+    ],
+)
+def test_number_is_accepted_up_to_its_limit(
+    old_cluster: OldCluster, tmp_path: Path, forge: Callable[[int], Forgery], problem: str
+) -> None:
+    at_limit = load(Backup(forged(old_cluster, tmp_path, forge(0))))
+
+    assert validate(at_limit) == []
+    with pytest.raises(BootstrapError, match=problem):
+        validate(load(Backup(forged(old_cluster, tmp_path, forge(1)))))
+
+
+def test_hand_over_is_accepted_up_to_the_last_entry(old_cluster: OldCluster, tmp_path: Path) -> None:
+    def with_hand_over(index: int) -> Backup:
+        merging = msgspec.msgpack.encode([{"1.1": [1]}, {}, {1: [index, 0]}])
+        return Backup(forged(old_cluster, tmp_path, with_field(HEAD, [10], merging)))
+
+    check_possible(load(with_hand_over(old_cluster.last)))
+    with pytest.raises(BootstrapError, match="CRDT writes of the future"):
+        check_possible(load(with_hand_over(old_cluster.last + 1)))
+
+
+def test_crdt_policy_is_dropped_if_a_session_owns_a_znode_of_the_subtree(old_cluster: OldCluster) -> None:
+    machine = old_cluster.machine(old_cluster.last)
+    session = machine.leases.table[machine.znodes["/app/held"].owner]
+    machine.znodes["/counter/a/b"] = msgspec.structs.replace(machine.znodes["/counter/a/b"], owner=session.id)
+    machine.leases.add_znode(session, "/counter/a/b")
+
+    assert [one.path for one in validate(machine)] == [f"{POLICY_PATH}/counter"]
 
 
 def test_restore_drops_user_data_only_with_consent(old_cluster: OldCluster, tmp_path: Path) -> None:

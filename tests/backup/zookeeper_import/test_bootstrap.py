@@ -7,15 +7,20 @@ from msgspec.structs import replace
 
 from coord.backup.bootstrap import bootstrap_member
 from coord.backup.errors import BootstrapError
-from coord.backup.zookeeper_import.conversion import convert
+from coord.backup.validation import validate
+from coord.backup.zookeeper_import.conversion import cache_results, convert
+from coord.backup.zookeeper_import.files import LoadedTree
 from coord.backup.zookeeper_import.old_tree import CONTAINER, OldTree, owner_for
 from coord.cli.recovery.bootstrap import BootstrapPlan
 from coord.core.state.machine import Machine
 from coord.core.state.restore import RestoredCluster
+from coord.core.state.znodes.acl import OPEN
 from coord.core.state.znodes.znode import CONTAINER_EXPIRY
 from coord.server.storage.files import RealFiles
+from coord_protocol.requests import MAX_ZNODE_TTL_MS
 from tests.backup.building import new_member
 from tests.backup.zookeeper_import.old_trees import FINGERPRINT, old, tree_with
+from tests.backup.zookeeper_import.sample_files import BOB, load_with_log, snapshot
 from tests.core.state.invariants import check_invariants
 
 
@@ -129,3 +134,115 @@ def test_overflowed_child_counter_continues() -> None:
     machine, _ = convert(tree_with({"/a": old(cversion=-(2**31))}), 9, FINGERPRINT)
 
     assert machine.znodes["/a"].creates == 2**31
+
+
+@pytest.mark.parametrize("data", [b"data", b"", None])
+def test_each_field_of_a_snapshots_znode_reaches_the_new_state(tmp_path: Path, data: bytes | None) -> None:
+    base = snapshot().znode(
+        "/ä", data, acl=2, zxid=1, mzxid=2, pzxid=3, time_ms=4, mtime_ms=5, version=6, cversion=7, aversion=8
+    )
+
+    machine, _ = convert(load_with_log(tmp_path, base=base.finished()).tree, 9, FINGERPRINT)
+
+    znode = machine.znodes["/ä"]
+    assert (znode.data, znode.acl) == (data, tuple(BOB))
+    assert (znode.czxid, znode.mzxid, znode.pzxid, znode.ctime_ms, znode.mtime_ms) == (1, 2, 3, 4, 5)
+    assert (znode.version, znode.creates, znode.aversion) == (6, 7, 8)
+
+
+def test_acl_that_the_snapshot_lacks_is_not_guessed(tmp_path: Path) -> None:
+    tree = load_with_log(tmp_path, base=snapshot().znode("/a", acl=7).finished()).tree
+    cache_results(tree)  # a later transaction may still bring the ACL
+
+    with pytest.raises(BootstrapError, match="the ACL of /a"):
+        convert(tree, 9, FINGERPRINT)
+    tree.set_acl("/a", OPEN, 1)
+    assert convert(tree, 9, FINGERPRINT)[0].znodes["/a"].acl == OPEN
+
+
+@pytest.mark.parametrize("ttl_ms", [1, 60_001, MAX_ZNODE_TTL_MS])
+def test_znode_keeps_its_ttl(ttl_ms: int) -> None:
+    machine, _ = convert(tree_with({"/t": old(owner=ttl_ms - (1 << 56))}), 9, FINGERPRINT)
+
+    assert (machine.znodes["/t"].expiry, machine.znodes["/t"].owner) == (ttl_ms, 0)
+    assert not machine.leases.table
+
+
+def test_session_of_server_255_is_not_taken_for_a_ttl() -> None:
+    """Both begin with the byte 0xff."""
+    session = -(1 << 56) | 0x01_4711_0000_0001
+
+    machine, _ = convert(tree_with({"/held": old(owner=session)}, {session: 3000}), 9, FINGERPRINT)
+
+    assert (machine.znodes["/held"].expiry, machine.znodes["/held"].owner) == (0, session)
+
+
+def test_each_session_with_an_id_and_a_timeout_is_imported(tmp_path: Path) -> None:
+    """These sessions own no znodes."""
+    base = snapshot({5: 30_000, -6: 1, 0: 30_000, 7: 0, 8: -1}).finished()
+
+    machine, _ = convert(load_with_log(tmp_path, base=base).tree, 9, FINGERPRINT)
+
+    assert machine.leases.imported == {5, -6}
+    assert {lease.id: lease.ttl_ms for lease in machine.leases.table.values()} == {5: 30_000, -6: 1}
+
+
+def test_state_does_not_depend_on_the_order_in_the_snapshot() -> None:
+    """Each member may start from another snapshot. The sessions 8 and 16 collide in a small hash table."""
+    znodes = {
+        "/a": old(owner=8, zxid=3),
+        "/c": old(owner=8, zxid=2),
+        "/b": old(owner=8, zxid=2),
+        "/d": old(owner=16),
+        "/e": old(owner=8, zxid=4),
+    }
+    sessions = {8: 3000, 16: 4000}
+    trees = [tree_with(znodes, sessions), tree_with(dict(reversed(znodes.items())), dict(reversed(sessions.items())))]
+
+    for tree in trees:
+        machine, _ = convert(tree, 9, FINGERPRINT)
+
+        assert list(machine.leases.table) == [8, 16]
+        assert list(machine.leases.table[8].znodes) == ["/b", "/c", "/a", "/e"]
+        assert list(machine.znodes["/"].children or ()) == [*sorted(znodes), "/zookeeper"]
+
+
+def test_trial_conversion_does_not_affect_the_final_one() -> None:
+    """The validation of the trial removes a child. The final validation must find and report that child again."""
+    tree = tree_with({"/a": old(cversion=2), "/a/valid": old(), "/a/in\0valid": old()})
+    trial, _ = convert(tree, 9, FINGERPRINT)
+    dropped = validate(trial)
+
+    final, _ = convert(tree, 9, FINGERPRINT)
+
+    assert [one.path for one in dropped] == ["/a/in\0valid"]
+    assert validate(final) == dropped
+    assert final.digest() == trial.digest()
+
+
+def test_added_system_znodes_leave_their_parent_and_siblings_unchanged() -> None:
+    tree = tree_with({"/zookeeper": old(cversion=4, zxid=3), "/zookeeper/quota": old(zxid=5)})
+
+    machine, _ = convert(tree, 9, FINGERPRINT)
+
+    parent = machine.znodes["/zookeeper"]
+    assert set(parent.children or ()) == {"/zookeeper/quota", "/zookeeper/config", "/zookeeper/ext"}
+    assert (parent.creates, parent.pzxid, machine.znodes["/zookeeper/quota"].czxid) == (4, 3, 5)
+
+
+def test_fingerprint_differs_exactly_between_different_states() -> None:
+    """Members with equal fingerprints form one cluster."""
+
+    def fingerprint(sessions: dict[int, int], zxid: int = 9, digest: int = 1, snapshot: str = "snapshot.0") -> bytes:
+        return LoadedTree(OldTree(sessions=sessions), zxid, Path(snapshot), None, None).fingerprint(digest)
+
+    sessions = {1: 3000, 2: 4000}
+    others = [
+        fingerprint(sessions, zxid=10),
+        fingerprint(sessions, digest=2),
+        fingerprint({1: 3000, 3: 4000}),
+        fingerprint({1: 3000, 2: 5000}),
+    ]
+
+    assert fingerprint(sessions) not in others
+    assert fingerprint(sessions) == fingerprint({2: 4000, 1: 3000}, snapshot="snapshot.5")

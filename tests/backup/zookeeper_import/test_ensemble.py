@@ -8,10 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from coord.backup.errors import BootstrapError
 from coord.backup.zookeeper_import.conversion import cache_results
 from coord.backup.zookeeper_import.ensemble import Ensemble
 from coord.core.raft.types import MemberId
-from coord.server.storage.errors import UnfinishedImport
+from coord.server.storage.errors import DamagedFile, UnfinishedImport
 from coord.server.storage.files import RealFiles
 from coord.server.storage.store import Store
 from tests.backup.zookeeper_import.damage import state_of
@@ -35,6 +36,15 @@ def server(parent: Path, number: int, last: int, epoch: int = 1, port: int = 1) 
     directory.mkdir(exist_ok=True)
     (directory / "myid").write_text(f"{number}\n")
     return written(directory, {"snapshot.0": base, "log.100000001": log_up_to(last), "currentEpoch": b"%d" % epoch})
+
+
+def voters(count: int) -> str:
+    return "".join(f"server.{n}=zk{n}:2888:3888:participant;0.0.0.0:2181\n" for n in range(1, count + 1))
+
+
+def configured(directory: Path, configuration: str) -> Path:
+    """Replace the text of /zookeeper/config in a server's snapshot."""
+    return written(directory, {"snapshot.0": snapshot().znode("/zookeeper/config", configuration.encode()).finished()})
 
 
 def run_import(data: Path, *arguments: str | Path) -> Ended:
@@ -92,6 +102,90 @@ def test_higher_epoch_wins_over_longer_log(tmp_path: Path) -> None:
     ensemble = following(server(tmp_path, 1, last=3), server(tmp_path, 2, last=2, epoch=2))
 
     assert "/3" not in ensemble.newest.found.tree.znodes
+
+
+@pytest.mark.parametrize(
+    ("loser", "winner"),
+    [((2, 3, 9), (1, 2, 10)), ((2, 2, 1), (1, 3, 1)), ((1, 2, 1), (2, 2, 1))],
+    ids=["epoch", "zxid", "id"],
+)
+def test_servers_are_ranked_by_epoch_zxid_and_id_in_any_order(
+    tmp_path: Path, loser: tuple[int, int, int], winner: tuple[int, int, int]
+) -> None:
+    """A server is given as id, last transaction and epoch. An epoch that it has only accepted does not count."""
+    directories = [written(server(tmp_path, *loser), {"acceptedEpoch": b"11"}), server(tmp_path, *winner)]
+
+    for order in directories, directories[::-1]:
+        assert following(*order).newest.files.server_id == winner[0]
+
+
+@pytest.mark.parametrize(
+    ("configuration", "too_few", "enough"),
+    [
+        pytest.param(voters(4), [1, 2], [1, 2, 4], id="half of the voters"),
+        pytest.param(voters(5), [1, 5], [1, 3, 5], id="two of five"),
+        pytest.param(voters(3), [1, 7], [1, 7, 3], id="removed server"),
+        pytest.param(voters(3) + "server.4=zk4:1:2:observer;0.0.0.0:2181", [1, 4], [1, 2], id="observer"),
+        pytest.param(voters(3) + "group.1=1:2:3", [1, 2], [1, 2, 3], id="hierarchical groups"),
+        pytest.param("", [1, 1], [1, 2], id="unknown size"),
+    ],
+)
+def test_directories_must_include_a_server_of_every_quorum(
+    tmp_path: Path, configuration: str, too_few: list[int], enough: list[int]
+) -> None:
+    directories = {n: configured(server(tmp_path, n, last=1), configuration) for n in {*too_few, *enough}}
+
+    assert following(*(directories[number] for number in too_few)).missing_majority()
+    assert not following(*(directories[number] for number in enough)).missing_majority()
+
+
+@pytest.mark.parametrize("configuration", [voters(3), ""], ids=["known size", "unknown size"])
+def test_server_without_myid_does_not_count_for_the_majority(tmp_path: Path, configuration: str) -> None:
+    """Its directory may be a second copy of the other server."""
+    one, two = (configured(server(tmp_path, number, last=1), configuration) for number in (1, 2))
+    assert not following(one, two).missing_majority()
+
+    (two / "myid").unlink()
+
+    assert following(one, two).missing_majority()
+
+
+@pytest.mark.parametrize(
+    ("older", "newer", "size"), [(3, 5, 5), (5, 3, 3), (5, 0, 5)], ids=["grown", "shrunk", "only the older has one"]
+)
+def test_majority_follows_the_newest_configuration(tmp_path: Path, older: int, newer: int, size: int) -> None:
+    behind = configured(server(tmp_path, 1, last=1), voters(older))
+    ahead = configured(server(tmp_path, 2, last=2), voters(newer))
+
+    for ensemble in following(behind, ahead), following(ahead, behind):
+        assert len(ensemble.peers) == size
+        assert bool(ensemble.missing_majority()) == (size == 5)
+
+
+def test_server_without_an_epoch_is_accepted_only_alone(tmp_path: Path) -> None:
+    """It would lose against any other server, although it may have the latest writes."""
+    one, two = server(tmp_path, 1, last=1), server(tmp_path, 2, last=2)
+    (two / "version-2/currentEpoch").unlink()
+
+    with pytest.raises(BootstrapError, match="has no file currentEpoch"):
+        following(one, two)
+    assert (following(two).peers, following(two).missing_majority()) == ([], "")
+
+
+@pytest.mark.parametrize("content", [b"", b"1x"])
+def test_damaged_epoch_does_not_make_a_server_standalone(tmp_path: Path, content: bytes) -> None:
+    """A standalone server needs no majority."""
+    directory = written(server(tmp_path, 1, last=1), {"currentEpoch": content})
+
+    with pytest.raises(BootstrapError, match="currentEpoch does not contain a number"):
+        following(directory)
+    assert following(written(directory, {"currentEpoch": b"0"})).missing_majority()
+
+
+def test_version_directory_can_be_named_instead_of_the_data_directory(tmp_path: Path) -> None:
+    ensemble = following(*(server(tmp_path, number, last=number) / "version-2" for number in (1, 2)))
+
+    assert (ensemble.newest.found.zxid, ensemble.missing_majority()) == (EPOCH + 2, "")
 
 
 @pytest.mark.parametrize("numbers", [[1], [1, 1], [1, 4]], ids=["one", "the same twice", "an observer"])
@@ -173,6 +267,64 @@ def test_snapshot_from_the_leader_replaces_the_prepared_tree(tmp_path: Path) -> 
     ensemble.read()
 
     assert "/sent" in ensemble.newest.found.tree.znodes
+
+
+def test_prepared_tree_is_not_continued_in_a_new_epoch(tmp_path: Path) -> None:
+    """The new leader may have replaced the server's state, although the log and the last zxid are unchanged."""
+    directory = server(tmp_path, 1, last=2)
+    ensemble = following(directory)
+    written(directory, {"currentEpoch": b"2", "snapshot.100000002": snapshot().znode("/sent").finished()})
+
+    ensemble.read()
+
+    assert "/sent" in ensemble.newest.found.tree.znodes
+
+
+@pytest.mark.parametrize("padding", [0, 1000])
+def test_prepared_tree_is_not_continued_if_the_log_became_shorter(tmp_path: Path, padding: int) -> None:
+    directory = server(tmp_path, 1, last=3)
+    ensemble = following(directory)
+    written(directory, {"log.100000001": log_up_to(2).rstrip(b"\0") + bytes(padding)})
+
+    ensemble.read()
+
+    assert "/3" not in ensemble.newest.found.tree.znodes
+
+
+def test_whole_log_that_is_copied_late_is_read(tmp_path: Path) -> None:
+    directory = server(tmp_path, 1, last=2, epoch=2)
+    written(directory, {"log.200000001": log_file(entry(2 * EPOCH + 1, CREATE, create("/next", b"", 4)))})
+    ensemble = following(directory)
+    written(directory, {"log.100000003": log_file(entry(EPOCH + 3, CREATE, create("/3", b"", 3)))})
+
+    ensemble.read()
+
+    assert {"/3", "/next"} < ensemble.newest.found.tree.znodes.keys()
+
+
+def test_each_server_continues_its_own_tree(tmp_path: Path) -> None:
+    one = written(server(tmp_path, 1, last=1), {"snapshot.0": snapshot().znode("/own").finished()})
+    ensemble = following(one, server(tmp_path, 2, last=1))
+    server(tmp_path, 2, last=2)
+
+    ensemble.read()
+
+    created = [{"/own", "/2"} & each.found.tree.znodes.keys() for each in ensemble.servers]
+    assert created == [{"/own"}, {"/2"}]
+
+
+def test_damage_after_the_preparation_is_reported_and_leaves_no_trace(tmp_path: Path) -> None:
+    """The damage shows only after the create has been applied to the prepared tree."""
+    directory = server(tmp_path, 1, last=2)
+    ensemble = following(directory)
+    written(directory, {"log.100000001": log_up_to(2, entry(EPOCH + 3, CREATE, create("/damaged", b"", 3) + b"?"))})
+
+    with pytest.raises(DamagedFile, match="left over"):
+        ensemble.read()
+    server(tmp_path, 1, last=3)
+    ensemble.read()
+
+    assert ensemble.newest.found.tree == following(directory).newest.found.tree
 
 
 @pytest.mark.ci

@@ -6,21 +6,29 @@ from pathlib import Path
 import pytest
 
 from coord.backup.errors import BootstrapError
-from coord.backup.zookeeper_import.files import LoadedTree, ServerFiles
+from coord.backup.zookeeper_import.files import ServerFiles
 from coord.backup.zookeeper_import.old_tree import CONTAINER, decode_ttl
 from coord.server.storage.errors import DamagedFile
 from tests.backup.zookeeper_import.damage import damaged, is_refused
 from tests.backup.zookeeper_import.sample_files import (
     BOB,
+    CHECK,
+    CLOSE_SESSION,
     CONTAINER_TYPE,
     CREATE,
     CREATE2,
+    CREATE_SESSION,
     DELETE,
     DELETE_CONTAINER,
+    ERROR,
     MULTI,
+    RECONFIG,
     SET_ACL,
     SET_DATA,
+    TIMEOUT,
     TTL,
+    load_with_log,
+    read,
     snapshot,
     written,
 )
@@ -34,18 +42,6 @@ from tests.backup.zookeeper_import.writing import (
     set_data,
     text,
 )
-
-CHECK, RECONFIG, ERROR, CREATE_SESSION, CLOSE_SESSION = 13, 16, -1, -10, -11
-TIMEOUT = struct.pack(">i", 30_000)
-
-
-def read(directory: Path, logs: Path | None = None) -> LoadedTree:
-    return ServerFiles(directory, logs).read()
-
-
-def load_with_log(directory: Path, *entries: bytes, base: bytes | None = None) -> LoadedTree:
-    base = snapshot().finished() if base is None else base
-    return read(written(directory, {"snapshot.0": base, "log.1": log_file(*entries)}))
 
 
 def test_digest_of_credentials_without_a_colon_loses_its_name(tmp_path: Path) -> None:

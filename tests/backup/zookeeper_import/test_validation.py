@@ -211,6 +211,95 @@ def test_impossible_zxid_or_time_is_refused(field: str, value: int) -> None:
         validated({"/app": znode})
 
 
+@pytest.mark.parametrize("field", ["czxid", "mzxid", "pzxid"])
+def test_zxid_just_after_the_last_transaction_is_refused(field: str) -> None:
+    """Before ZooKeeper 3.6, such a zxid is the only sign that the end of the log is missing."""
+    znode = old()
+    setattr(znode, field, 10)
+
+    with pytest.raises(BootstrapError, match="/app has a zxid"):
+        validate(convert(tree_with({"/app": znode}), 9, FINGERPRINT)[0])
+    assert validate(convert(tree_with({"/app": znode}), 10, FINGERPRINT)[0]) == []
+
+
+def test_valid_values_at_the_limits_are_kept() -> None:
+    znodes = {
+        "/": old(b"data of the root"),
+        "/largest": old(bytes(LARGEST_FRAME_BYTES)),
+        "/null": replace(old(), data=None),
+        "/crowded": with_acl(tuple(ACL(READ, "sasl", str(number)) for number in range(MAX_ACL_ENTRIES))),
+        "/" + "b" * (MAX_PATH_LENGTH - 1): old(),
+        **{"/a" * depth: old() for depth in range(1, MAX_DEPTH + 1)},
+    }
+    machine, _ = convert(tree_with(znodes), 9, FINGERPRINT)
+
+    assert validate(machine) == []
+
+    for path, znode in znodes.items():
+        assert (machine.znodes[path].data, machine.znodes[path].acl) == (znode.data, znode.acl)
+
+
+def test_acl_keeps_as_many_valid_entries_as_fit() -> None:
+    valid = tuple(ACL(READ, "sasl", str(number)) for number in range(MAX_ACL_ENTRIES + 1))
+
+    machine, _ = validated({"/app": with_acl((ACL(31, "plugin", "bob"), *valid))})
+
+    assert machine.znodes["/app"].acl == valid[:MAX_ACL_ENTRIES]
+
+
+def test_each_problem_is_repaired_also_below_a_repaired_znode() -> None:
+    invalid_acl = (ACL(31, "plugin", "bob"),)
+    znodes = {
+        "/zookeeper2": replace(with_acl(invalid_acl), data=bytes(LARGEST_FRAME_BYTES + 1)),
+        "/zookeeper2/child": with_acl(invalid_acl),
+    }
+
+    _, dropped = validated(znodes)
+
+    assert [one.path for one in dropped] == ["/zookeeper2", "/zookeeper2", "/zookeeper2/child"]
+    assert all(one.is_user_data for one in dropped)
+
+
+def test_dropped_znode_leaves_its_parent_and_siblings_unchanged() -> None:
+    """The parent's counter gives the next sequence number."""
+    znodes = {"/app": old(b"parent", zxid=2), **{f"/app/{name}": old(b"child", zxid=3) for name in ("a", "b\0", "c")}}
+
+    machine, _ = validated(znodes)
+
+    parent = machine.znodes["/app"]
+    assert (parent.data, parent.creates, parent.pzxid) == (b"parent", 3, 2)
+    assert list(parent.children or ()) == ["/app/a", "/app/c"]
+
+
+def test_invalid_znode_of_an_ended_session_needs_no_consent() -> None:
+    """The new cluster deletes the znode anyway."""
+    machine, _ = convert(tree_with({"/a\0": old(owner=7), "/b\0": old(owner=8)}, {8: 3000}), 9, FINGERPRINT)
+
+    assert [one.path for one in validate(machine)] == ["/b\0"]
+
+
+def test_ephemeral_znode_that_becomes_permanent_has_its_acl_validated() -> None:
+    _, dropped = validated({CONFIG_PATH: replace(with_acl((ACL(31, "plugin", "bob"),)), owner=7)})
+
+    assert [one.path for one in dropped] == [CONFIG_PATH]
+
+
+@pytest.mark.parametrize("path", ["/zookeeper", QUOTA_PATH])
+def test_servers_own_znode_keeps_its_acl_when_it_loses_its_data(path: str) -> None:
+    """The data looks like a list of servers, which only /zookeeper/config may keep."""
+    acl = (ACL(31, "sasl", "bob"),)
+
+    machine, _ = validated({path: replace(with_acl(acl), data=b"server.1=zk1:2888:3888")})
+
+    assert (machine.znodes[path].data, machine.znodes[path].acl) == (b"", acl)
+
+
+def test_system_znode_at_a_refused_path_is_dropped_with_its_children() -> None:
+    _, dropped = validated({"/zookeeper/mine": old(b"data"), "/zookeeper/mine/child": old()})
+
+    assert [(one.path, one.what) for one in dropped] == [("/zookeeper/mine", "the znode and 1 below it")]
+
+
 def test_odd_numbers_that_zookeeper_leaves_are_accepted() -> None:
     znodes = {
         CONFIG_PATH: replace(old(b"version=500000000"), mzxid=0x5_0000_0000),

@@ -53,10 +53,15 @@ class SnapshotFile:
         cversion: int = 0,
         owner: int = 0,
         pzxid: int | None = None,
+        mzxid: int | None = None,
+        mtime_ms: int | None = None,
+        aversion: int = 0,
     ) -> "SnapshotFile":
+        mzxid = zxid if mzxid is None else mzxid
+        mtime_ms = time_ms if mtime_ms is None else mtime_ms
         self.content += text("" if path == "/" else path) + text(data) + struct.pack(">q", acl)
-        self.content += struct.pack(">qqqq", zxid, zxid, time_ms, time_ms)
-        self.content += struct.pack(">iiiqq", version, cversion, 0, owner, zxid if pzxid is None else pzxid)
+        self.content += struct.pack(">qqqq", zxid, mzxid, time_ms, mtime_ms)
+        self.content += struct.pack(">iiiqq", version, cversion, aversion, owner, zxid if pzxid is None else pzxid)
         return self
 
     def finished(self, digest: tuple[int, int, int] | None = None, zxid: int | None = None) -> bytes:
@@ -86,6 +91,10 @@ def create(
 
 def set_data(path: str, data: bytes | None, version: int) -> bytes:
     return text(path) + text(data) + struct.pack(">i", version)
+
+
+def set_acl(path: str, entries: Acl, version: int) -> bytes:
+    return text(path) + acl(entries) + struct.pack(">i", version)
 
 
 def multi(*parts: tuple[int, bytes]) -> bytes:
