@@ -9,6 +9,7 @@ import pytest
 from coord.core.raft.types import HardState, Index, Integrity, MemberId, Term
 from coord.core.replica.disk_requests import (
     BeginSnapshot,
+    DiskRequest,
     EndSnapshot,
     SnapshotAbandoned,
     SnapshotReceived,
@@ -168,7 +169,8 @@ def test_start_with_a_failed_call_loses_nothing(name: str) -> None:
 
 def test_snapshot_that_finds_the_disk_full_is_never_used() -> None:
     """The disk has room again at once, but the snapshot would lack a piece."""
-    requests = [BeginSnapshot(place(4), CLUSTER), *map(WritePiece, state(LOG[:4])), EndSnapshot(place(4))]
+    pieces = map(WritePiece, state(LOG[:4]))
+    requests: list[DiskRequest] = [BeginSnapshot(place(4), CLUSTER), *pieces, EndSnapshot(place(4))]
     for number in call_numbers():
         files, store = live_until("third snapshot")
         files.fail_call(number, errno.ENOSPC)
