@@ -270,7 +270,10 @@ class Replicated(Generic[V]):
 
         assert update.attempt is not None, "a finished update has an outcome"
         if update.attempt.error is not None:
-            raise update.attempt.error
+            try:
+                raise update.attempt.error
+            finally:
+                update.attempt.error = None  # its traceback refers to the attempt, and to the function's variables
         result: R = update.attempt.result
         return result
 
