@@ -192,12 +192,12 @@ async def find_item(client: Client, directories: Sequence[str], name: str) -> Fo
     return None
 
 
-async def settle_items(client: Client, items: Sequence[FoundItem], how: Settlement) -> list[FoundItem]:
+async def settle_items(client: Client, items: Sequence[FoundItem], how: Settlement, settled: list[FoundItem]) -> None:
     """Move or delete the items in their order, each in one transaction with the deletion of its claim.
 
-    Return the settled items. An item that has changed since it was found is skipped.
+    The settled items are appended to `settled`, even if a later transaction fails. An item that has changed since it
+    was found is skipped.
     """
-    settled = []
     for start in range(0, len(items), SETTLE_BATCH_SIZE):
         batch = list(items[start : start + SETTLE_BATCH_SIZE])
         while batch:
@@ -213,7 +213,6 @@ async def settle_items(client: Client, items: Sequence[FoundItem], how: Settleme
             else:
                 settled += batch
                 break
-    return settled
 
 
 def _build_operations(item: FoundItem, how: Settlement) -> list[Delete | Extension]:

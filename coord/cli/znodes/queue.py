@@ -267,13 +267,22 @@ def _choose_items(cluster: ClusterOptions, path: str, items: Sequence[str], *, d
 
 def _settle(cluster: ClusterOptions, choice: _Choice, how: Settlement, *, force: bool, as_json: bool) -> None:
     """Retry or drop the items, and print the result. Raises `Failure` if an item is missing or held."""
-    found, done = cluster.write(partial(_settle_all, choice=choice, how=how, force=force), is_list=True)
+    verb = "dropped" if how is Settlement.CONSUME else "retried"
+    done_items: list[FoundItem] = []
+    try:
+        found = cluster.write(partial(_settle_all, choice=choice, how=how, done=done_items, force=force), is_list=True)
+    except Failure as error:
+        if not done_items:
+            raise
+        state = f"{len(done_items):,} of {len(choice.names):,} items are known to be {verb} already"
+        raise Failure(f"{error.message}\n{state}", error.exit_code) from None
+
+    done = {split(item.path)[1] for item in done_items}
     settled = [name for name in choice.names if name in done]
     held = [name for name in choice.names if name in found and name not in done]
     missing = [name for name in choice.names if name not in found]
     holders = {name: found[name].holder for name in settled if found[name].claims}
 
-    verb = "dropped" if how is Settlement.CONSUME else "retried"
     if as_json:
         document = {"path": choice.queue, verb: settled, "held": held, "missing": missing, "former_holders": holders}
         click.echo(json.dumps(document))
@@ -301,9 +310,9 @@ def _settle(cluster: ClusterOptions, choice: _Choice, how: Settlement, *, force:
 
 
 async def _settle_all(
-    client: Client, choice: _Choice, how: Settlement, *, force: bool
-) -> tuple[dict[str, FoundItem], set[str]]:
-    """Try once to settle each item. Return the items that exist, and the names of the settled items."""
+    client: Client, choice: _Choice, how: Settlement, done: list[FoundItem], *, force: bool
+) -> dict[str, FoundItem]:
+    """Try once to settle each item, and append the settled items to `done`. Return the items that exist."""
     directory_names = [DEAD] if choice.only_dead else [ITEMS, DEAD]
     directories = [join(choice.queue, name) for name in directory_names]
     found: dict[str, FoundItem] = {}
@@ -317,5 +326,5 @@ async def _settle_all(
 
     existing = [found[name] for name in choice.names if name in found]
     allowed = [item for item in existing if force or not item.claims]
-    settled = await settle_items(client, allowed, how)
-    return found, {split(item.path)[1] for item in settled}
+    await settle_items(client, allowed, how, done)
+    return found

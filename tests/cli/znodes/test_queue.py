@@ -8,8 +8,9 @@ from contextlib import suppress
 import pytest
 
 import coord_client
-from coord.admin.queues import find_item, settle_items
+from coord.admin.queues import FoundItem, find_item, settle_items
 from coord_client import ACL, LockLost
+from coord_client.recipes.queue._claims import SETTLE_BATCH_SIZE
 from coord_client.sync import Client, Queue, connect
 from coord_protocol.queues import Settlement
 from tests.cli.commands import Shell
@@ -133,7 +134,38 @@ async def test_item_that_is_taken_after_it_was_found_is_skipped(coord_address: s
         queue = client.queue("/jobs")
         found = [await find_item(client, ["/jobs/items"], name) for name in await queue.put_all([b"a", b"b"])]
         async with queue.take():
-            assert await settle_items(client, list(filter(None, found)), Settlement.CONSUME) == found[1:]
+            settled: list[FoundItem] = []
+            await settle_items(client, list(filter(None, found)), Settlement.CONSUME, settled)
+
+    assert settled == found[1:]
+
+
+def test_retry_that_a_quota_stops_says_how_many_items_it_has_moved(
+    shell: Shell, client: Client, jobs: Queue[bytes]
+) -> None:
+    total = SETTLE_BATCH_SIZE + 10
+    bury(jobs, total)
+    max_znodes = 2 * SETTLE_BATCH_SIZE + 10  # an item counts as two znodes
+    assert shell.ask("quota", "set", "/jobs/items", "--max-znodes", str(max_znodes)).code == 0
+
+    refused = shell.ask("queue", "retry", "/jobs", "--dead")
+
+    assert refused.code == 1
+    assert f"{SETTLE_BATCH_SIZE} of {total} items are known to be retried" in refused.stderr
+    assert len(client.get_children("/jobs/items")) == SETTLE_BATCH_SIZE
+    assert "known to be" not in shell.ask("queue", "retry", "/jobs", "--dead").stderr
+
+
+def test_drop_that_an_acl_stops_says_how_many_items_it_has_deleted(shell: Shell, jobs: Queue[bytes]) -> None:
+    [dead] = bury(jobs, 1)
+    due = jobs.put_all([b""] * SETTLE_BATCH_SIZE)
+    assert shell.ask("acl", "set", "/jobs/dead", "world:anyone:r").code == 0
+
+    refused = shell.ask("queue", "drop", "/jobs", *due, dead, "--yes")
+
+    assert refused.code == 4
+    assert f"{SETTLE_BATCH_SIZE} of {SETTLE_BATCH_SIZE + 1} items are known to be dropped" in refused.stderr
+    assert states(shell) == {dead: "dead"}
 
 
 def test_texts_of_clients_are_escaped(shell: Shell) -> None:
