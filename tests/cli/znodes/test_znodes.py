@@ -16,6 +16,9 @@ import trio
 from coord.testing.local.cluster import running
 from coord.testing.local.embedded import embedded
 from coord.testing.local.ports import free_ports
+from coord_client import Create
+from coord_client._operations.deletion import BATCH_SIZE
+from coord_client.sync import connect
 from tests.cli.commands import TEST_TIMEOUT, Shell
 
 pytestmark = [pytest.mark.ci, pytest.mark.e2e]
@@ -250,6 +253,34 @@ def test_rm_deletes_subtree_only_with_yes(shell: Shell) -> None:
     assert shell.ask("rm", "-r", "--yes", "/").code == 2
 
 
+@pytest.mark.parametrize("options", [(), ("-r", "--yes")], ids=["paths", "subtrees"])
+def test_rm_that_stops_at_a_later_path_says_how_many_znodes_it_has_deleted(
+    shell: Shell, options: tuple[str, ...]
+) -> None:
+    for path in "/a", "/b", "/c":
+        shell.ask("put", path, "")
+
+    refused = shell.ask("rm", *options, "/a", "/b", "/missing", "/c")
+
+    assert refused.code == 1
+    assert "2 znodes are known to be deleted" in refused.stderr
+    assert shell.ask("ls").lines == ["c"]
+    assert "known to be" not in shell.ask("rm", *options, "/missing").stderr
+
+
+def test_rm_that_an_acl_stops_inside_a_subtree_says_how_many_znodes_it_has_deleted(shell: Shell) -> None:
+    with connect(shell.servers) as client:
+        client.ensure_path("/app/users")
+        client.transaction(*(Create(f"/app/users/{number}") for number in range(BATCH_SIZE + 1)))
+    assert shell.ask("acl", "set", "/app", "world:anyone:r").code == 0
+
+    refused = shell.ask("rm", "-r", "--yes", "/app")
+
+    assert refused.code == 4
+    assert f"{BATCH_SIZE} znodes are known to be deleted" in refused.stderr
+    assert len(shell.ask("ls", "/app/users").lines) == 1
+
+
 def test_rm_asks_on_terminal(shell: Shell) -> None:
     shell.ask("put", "--if-absent", "/r/a", "--parents")
     for answer, code, left in (("n", 1, ["r"]), ("y", 0, [])):
@@ -269,6 +300,25 @@ def test_get_on_terminal_shows_printable_data(shell: Shell) -> None:
         with shell.on_terminal("get", path) as terminal:
             terminal.until_shown(shown)
             assert terminal.wait() == 0
+
+
+@pytest.mark.parametrize(
+    ("text", "shown"),
+    [
+        ("a=1\r\n\tb=2\r\n", "a=1\\r\n\tb=2\\r\n"),
+        ("山田\u3000太郎", "山田\\u3000太郎\n"),
+        ("\ufeff10\xa0€", "\\ufeff10\\xa0€\n"),
+        ("\x1b[31mred\f\x9b", "\\x1b[31mred\\x0c\\x9b\n"),
+        ("\0\0\0\x07", f"00000000  {'00 00 00 07':47}  ....\n"),
+    ],
+    ids=["CRLF", "Japanese space", "byte order mark and no-break space", "colours", "binary"],
+)
+def test_get_escapes_text_for_people_but_not_for_pipes(coord_address: str, text: str, shown: str) -> None:
+    shell = Shell(coord_address)
+    shell.ask("put", "/a", "-", stdin=text.encode())
+
+    assert shell.ask("shell", stdin=b"get /a\n").text == shown
+    assert shell.ask("get", "/a").stdout == text.encode()
 
 
 @pytest.fixture
