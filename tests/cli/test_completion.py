@@ -8,8 +8,10 @@ from typing import Final
 
 import pytest
 
+from coord.cli.common.znode_paths import MAX_COMPLETIONS
 from coord.cli.completion import SCRIPTS
 from coord.testing.local.ports import free_ports
+from coord_client import Create
 from coord_client.sync import connect
 from tests.cli.commands import ON_A_TERMINAL, Shell, Terminal
 from tests.waiting import wait_until
@@ -77,6 +79,18 @@ def test_paths_commands_and_options_are_completed(shell: Shell) -> None:
 
 def test_single_match_includes_its_children(shell: Shell) -> None:
     assert offered(shell, "get", "/app") == ["/apple", "/apple/core"]
+
+
+@pytest.mark.parametrize("last", ["c", "c\u202e"], ids=["printable", "unprintable"])
+def test_shortened_list_has_the_common_prefix_of_all_matches(shell: Shell, last: str) -> None:
+    names = [*(f"a-{number:04}" for number in range(MAX_COMPLETIONS)), "b", last]
+    with connect(shell.servers) as client:
+        client.transaction(*(Create(f"/banana/{name}") for name in names))
+
+    candidates = offered(shell, "get", "/banana/")
+
+    assert len(candidates) == MAX_COMPLETIONS
+    assert not all(candidate.startswith("/banana/a") for candidate in candidates)
 
 
 def test_slash_completes_to_children_of_root(shell: Shell) -> None:
