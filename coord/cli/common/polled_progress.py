@@ -2,8 +2,10 @@
 
 from collections.abc import Callable, Iterable
 
-from rich.console import Console, RenderableType
+from rich.console import RenderableType
 from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn
+
+from coord.cli.common.tables import new_console
 
 
 class PolledProgress(Progress):
@@ -17,7 +19,7 @@ class PolledProgress(Progress):
             BarColumn(bar_width=30),
             TaskProgressColumn(),
             TextColumn("{task.elapsed:.0f} s"),  # `TimeElapsedColumn` would stop at 100 %, although work may remain
-            console=Console(stderr=True),
+            console=new_console(stderr=True),
             transient=True,
             redirect_stdout=False,
         )

@@ -16,6 +16,7 @@ from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.parameters import Duration
 from coord.cli.common.shortening import CUT
 from coord.cli.common.survey import describe_problems, exit_code_without_status
+from coord.cli.common.tables import new_console
 from coord.cli.common.znode_documents import format_id, format_iso_time
 from coord.cli.common.znode_paths import znode_path
 from coord.cli.tui.app import run_top
@@ -125,7 +126,7 @@ def _read_view(cluster: ClusterOptions, interval: float, rules: TroubleRules) ->
 
 
 def _print_report(report: RenderableType, svg: Path | None) -> None:
-    console = Console()
+    console = new_console()
     if svg is not None:
         _save_image(report, svg, console.width if sys.stdout.isatty() else PIPE_WIDTHS[0])
     elif sys.stdout.isatty():
