@@ -297,6 +297,27 @@ async def holding(make: Callable[[Client, str], Lockable[Any]], life: Life) -> N
             assert later.token > held.token
 
 
+async def leasing(life: Life) -> None:
+    """A fixed-time lease keeps its token and its key, or its renewal fails. The next holder has a higher token."""
+    lease, rival = life.client.lock(life.path).lease("ann"), life.other.lock(life.path).lease("bob")
+    key = f"{life.path}-key"
+    token = await lease.acquire(ttl=3600)
+    await lease.create(key, b"1")
+    await life.wait_for("backup")
+    await life.wait_for("event")
+    if life.event.keeps_grants:
+        assert await lease.renew(ttl=3600) == token
+        with pytest.raises((WaitTimeout, *life.event.errors)):
+            await rival.acquire(ttl=3600, timeout=0)
+    else:
+        with pytest.raises(LockLost):
+            await lease.renew(ttl=3600)
+    assert (await life.client.exists(key) is not None) == life.event.keeps_grants
+    await life.wait_for("repair")
+    assert await lease.release() == life.event.keeps_grants
+    assert await rival.acquire(ttl=3600) > token
+
+
 async def several_locks(life: Life) -> None:
     """Both locks can be taken again, with higher tokens."""
     paths = f"{life.path}/a", f"{life.path}/b"
@@ -363,6 +384,7 @@ STORIES: Final[dict[str, Callable[[Life], Awaitable[None]]]] = {
     "config": partial(storing, configuration),
     "counter": partial(storing, counter),
     "election": partial(holding, Client.election),
+    "lease": leasing,
     "lock": partial(holding, Client.lock),
     "lock_all": several_locks,
     "partitions": partitioner,
