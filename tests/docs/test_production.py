@@ -31,10 +31,11 @@ TEST_TIMEOUT = 400  # seconds for the whole script
 NEXT_RELEASE = f"{__version__}.post1"
 
 FUNCTIONS = """
+direct() { curl --silent --noproxy '*' "$@"; }
 eventually() { for _ in $(seq 300); do "$@" && return; sleep 0.2; done; echo "never true: $*"; false; }
-has_result() { [[ $(curl -s http://127.0.0.1:9090/api/v1/query --data-urlencode "query=$1") = *'"value"'* ]]; }
+has_result() { [[ $(direct http://127.0.0.1:9090/api/v1/query --data-urlencode "query=$1") = *'"value"'* ]]; }
 prometheus_shows() { eventually has_result "$1"; }
-probe() { [ "$(curl -s -o /dev/null -w '%{http_code}' http://127.0.0.1:238$1/health/$2)" = $3 ]; }
+probe() { [ "$(direct -o /dev/null -w '%{http_code}' http://127.0.0.1:238$1/health/$2)" = $3 ]; }
 has_written() { (( $(wc -l < acknowledged) > $1 )); }
 writes_go_on() { eventually has_written $(( $(wc -l < acknowledged) + 10 )); }
 has_all() {
@@ -47,7 +48,7 @@ fails() { ! "$@"; }
 # Commands to run after each section. A failed command ends the script.
 CHECKS = {
     "Start a secure cluster": "",
-    "Install": "export no_proxy='*'\n",
+    "Install": "unset no_proxy NO_PROXY; export http_proxy=http://127.0.0.1:9\n",  # a proxy that does not answer
     "Start the installed members": """
 for n in 1 2 3; do grep 'linked to member .* with TLS' member-$n.log; done
 touch acknowledged
@@ -202,3 +203,19 @@ def test_no_write_is_lost_from_installation_to_replacement(
     (tmp_path / "prometheus.yml").write_text(prometheus_settings(host))
 
     run_script((FUNCTIONS + script).replace("127.0.0.1", host), environment, tmp_path, TEST_TIMEOUT)
+
+
+@pytest.mark.needs("bash")
+@pytest.mark.parametrize("failing", ["check", "stop"])
+def test_upgrade_loop_says_where_it_has_stopped(tmp_path: Path, failing: str) -> None:
+    """The commands of the loop are replaced by functions, of which one fails for member 2."""
+    functions = f"""
+check() {{ true; }}; ready() {{ true; }}; stop() {{ true; }}; start() {{ echo "started $1"; }}
+{failing}() {{ [[ $* != *2* ]]; }}
+ln() {{ true; }}; coord() {{ true; }}
+"""
+    script = functions + decode_commands("Rolling upgrade").replace("current/bin/coord", "check")
+
+    run_script(script, shell_environment(), tmp_path)
+
+    assert (tmp_path / "output").read_text().splitlines() == ["started 1", "the upgrade has stopped at member 2"]

@@ -362,6 +362,7 @@ def query(monkeypatch: pytest.MonkeyPatch) -> Iterator[Query]:
     with running_postgresql() as host, psycopg.connect(host=host, user="postgres", autocommit=True) as database:
         monkeypatch.setenv("PGHOST", host)
         database.execute("CREATE TABLE shop_line (id serial, text text)")
+        database.execute("CREATE TABLE fences (resource VARCHAR(255) PRIMARY KEY, token BIGINT NOT NULL)")
         yield lambda statement: database.execute(statement).fetchall()
 
 
@@ -400,6 +401,68 @@ def test_idle_django_job_and_leader_keep_no_database_connection(
         until(lambda: len(query("SELECT * FROM shop_line")) == 2)  # the job and the leader
 
         until(lambda: query(f"SELECT pid FROM {DJANGO_CONNECTIONS}") == [])
+
+
+COUNTS_WITH_ATOMIC_REQUESTS = """
+import time
+from django.conf import settings
+from django.core.wsgi import get_wsgi_application
+from django.db import connection, transaction
+from django.http import HttpResponse
+from django.urls import path
+from coord_client.fencing import admit_in_sql
+from coord_client.sync import client_per_process, connect
+
+get_client = client_per_process(connect)
+
+def increment(cursor):
+    cursor.execute("SELECT max(id) FROM shop_line")
+    cursor.execute("INSERT INTO shop_line VALUES (%s)", [(cursor.fetchone()[0] or 0) + 1])
+
+def respond():
+    time.sleep(0.5)  # the view renders its page
+    return HttpResponse("done")
+
+def unprotected(request):
+    with get_client().lock("/count"):
+        increment(connection.cursor())
+    return respond()
+
+@transaction.non_atomic_requests
+def committing(request):
+    with get_client().lock("/count"), transaction.atomic():
+        increment(connection.cursor())
+    return respond()
+
+def fenced(request):
+    with get_client().lock("/count") as held:
+        admit_in_sql(connection.cursor(), "count", held.token)
+        increment(connection.cursor())
+    return respond()
+
+database = {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres", "USER": "postgres", "ATOMIC_REQUESTS": True}
+settings.configure(ROOT_URLCONF=__name__, ALLOWED_HOSTS=["*"], DATABASES={"default": database})
+urlpatterns = [path(view.__name__, view) for view in (unprotected, committing, fenced)]
+application = get_wsgi_application()
+"""
+
+
+@pytest.mark.needs("postgresql")
+def test_lock_in_a_view_with_atomic_requests_needs_one_of_the_two_remedies(
+    query: Query, listener: socket.socket
+) -> None:
+    Path("shop.py").write_text(COUNTS_WITH_ATOMIC_REQUESTS)
+
+    def count_increments(view: str) -> int:
+        """Send three requests at once, and return how many different numbers they have stored."""
+        with ThreadPoolExecutor(3) as pool:
+            assert all("done" in body for body in pool.map(post, [listener] * 3, [f"/{view}"] * 3))
+        return len(set(query("DELETE FROM shop_line RETURNING id")))
+
+    with serving("gunicorn --bind fd://{} --threads 3 shop:application", listener):
+        assert count_increments("committing") == 3
+        assert count_increments("fenced") == 3
+        assert count_increments("unprotected") < 3
 
 
 LOCKS_IN_AN_ASYNC_VIEW = """

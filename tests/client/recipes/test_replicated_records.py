@@ -2,6 +2,7 @@
 
 import json
 import re
+from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
@@ -272,6 +273,12 @@ async def test_records_are_bytes_by_default() -> None:
 
         assert dict(records) == {"empty": b"", "binary": b"\xff"}
         assert server.znodes["/r/binary"].data == b"\xff"
+
+
+def test_deque_comes_back_without_its_maxlen() -> None:
+    stored = after_update(deque[int], {}, lambda draft: draft.update(key=deque([1, 2], maxlen=2)))
+
+    assert after_update(deque[int], stored, lambda draft: draft["key"].append(3)) == {"key": [1, 2, 3]}
 
 
 def test_change_that_the_json_does_not_show_is_refused() -> None:

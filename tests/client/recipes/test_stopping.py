@@ -640,3 +640,26 @@ async def test_lock_inside_of_a_periodic_job_shares_the_grace_period_of_the_job(
 
         assert anyio.current_time() - began == pytest.approx(3, abs=0.01)
         assert await client.exists("/saved")
+
+
+@on_both_backends
+async def test_exit_and_close_keep_their_time_limits_if_the_work_and_the_servers_hang() -> None:
+    """The guide to web frameworks adds up these times."""
+
+    async def hang(_: Leadership) -> None:
+        try:
+            await anyio.sleep_forever()
+        finally:
+            server.is_silent = True
+            with anyio.move_on_after(5, shield=True):
+                await anyio.sleep_forever()
+
+    server = InlineServer()
+    async with client_of(server, timeout=40) as client:
+        async with client.election("/leader").running(hang):
+            await anyio.sleep(1)
+            stopped_at = anyio.current_time()
+        exited_at = anyio.current_time()
+
+    assert 20 + 5 < exited_at - stopped_at <= 20 + 7
+    assert 0 < anyio.current_time() - exited_at <= 4

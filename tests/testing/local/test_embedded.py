@@ -1,11 +1,12 @@
 """`coord.embedded()`: a server for the duration of a scope, in sync and async code, without leftovers."""
 
+import asyncio
 import errno
 import os
 import socket
 import threading
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 
 import anyio
@@ -235,3 +236,23 @@ async def test_configuration_does_not_change_after_the_first_write() -> None:
         await anyio.sleep(0.15)  # longer than the leader's pause between two steps of a change
 
         assert await client.get("/zookeeper/config") == first
+
+
+def test_plain_with_may_end_in_another_task() -> None:
+    """pytest-asyncio runs a fixture's setup, the test and the fixture's teardown in three tasks."""
+
+    async def fixture() -> AsyncIterator[coord.EmbeddedServer]:
+        with coord.embedded() as server:
+            yield server
+
+    async def use(server: coord.EmbeddedServer) -> None:
+        async with connect(server.address) as client:
+            await client.create("/a")
+
+    async def main() -> None:
+        steps = fixture()
+        server = await asyncio.ensure_future(anext(steps))
+        await asyncio.ensure_future(use(server))
+        assert await asyncio.ensure_future(anext(steps, None)) is None
+
+    asyncio.run(main())
