@@ -1,5 +1,5 @@
 """Minimal disk for snapshots as described in `coord.core.replica.disk_requests`: files in a dict, and immediate
-answers."""
+answers unless a test holds them back."""
 
 from itertools import count
 
@@ -51,18 +51,36 @@ class SnapshotDisk:
         """The real files of the history, in memory."""
         self.is_full = False
         """Whether snapshots are abandoned."""
+        self.cluster_id = 0
+        """Cluster id of the snapshot that began last."""
+        self.holds: type | None = None
+        """Type of the answers that wait for `release`."""
+        self._held: list[SnapshotAnswer | HistoryAnswer] = []
         self._ids = count(member * 1000 + 1)
         self._pieces: list[bytes] = []
         self._place: LogId | None = None
         self._received: tuple[int, bytes] = (0, b"")
 
     def work(self, item: DiskRequest) -> list[SnapshotAnswer | HistoryAnswer]:
+        answers = self._carry_out(item)
+        if answers and type(answers[0]) is self.holds:
+            self._held += answers
+            return []
+        return answers
+
+    def release(self) -> list[SnapshotAnswer | HistoryAnswer]:
+        """Return the answers that were held back, and answer at once from now on."""
+        held, self._held, self.holds = self._held, [], None
+        return held
+
+    def _carry_out(self, item: DiskRequest) -> list[SnapshotAnswer | HistoryAnswer]:
         match item:
             case WriteHistory():
                 return [self.history.write(item)]
             case ReadHistory():
                 return [self.history.read(item)]
-            case BeginSnapshot(place):
+            case BeginSnapshot(place, cluster_id):
+                self.cluster_id = cluster_id
                 self._place, self._pieces = place, []
                 return []
             case WritePiece() | EndSnapshot() if self.is_full:
