@@ -10,8 +10,9 @@ import pytest
 from coord_client import Create, LockLost, NoNode, QuotaExceeded, SessionExpired, WaitTimeout
 from coord_client.sync import Client, connect
 from coord_protocol.requests import OpCode
+from tests.client.backends import on_both_backends
 from tests.client.inline_server import Action, InlineServer
-from tests.client.opening import open_sync_client
+from tests.client.opening import client_of
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.e2e
@@ -103,7 +104,8 @@ def test_caught_error_frees_the_variables_of_its_callers(client: Client, name: s
     assert count_after_errors(error, lambda: action(client)) < 5, "the loop may still hold the latest error"
 
 
-def test_write_that_ends_with_its_session_frees_the_variables_of_its_callers() -> None:
+@on_both_backends
+async def test_write_that_ends_with_its_session_frees_the_variables_of_its_callers() -> None:
     server = InlineServer()
 
     def expire_session(opcode: OpCode, _: object) -> Action:
@@ -112,9 +114,18 @@ def test_write_that_ends_with_its_session_frees_the_variables_of_its_callers() -
         server.unresumable.update(server.sessions)
         return Action.CUT_BEFORE
 
+    async def handle() -> None:
+        _buffer = new_buffer()
+        with suppress(SessionExpired):
+            await client.delete("/a")
+            pytest.fail("the write has not failed")
+
     server.on_request = expire_session
-    with open_sync_client("a", dial=server.dial) as client:
-        assert count_after_errors(SessionExpired, lambda: client.delete("/a")) < 5
+    async with client_of(server) as client:
+        for _ in range(10):
+            await handle()
+
+        assert len(buffers) < 5
 
 
 def test_failed_job_frees_its_variables(client: Client) -> None:
