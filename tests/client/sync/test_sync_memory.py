@@ -77,6 +77,13 @@ def lose_lock(client: Client) -> None:
         held.wait_lost()
 
 
+def call_after_loss(client: Client) -> None:
+    with client.lock("/lock") as held:
+        client.delete(held.znode)
+        held.wait_lost()
+        client.get("/")
+
+
 def take_from_empty_queue(client: Client) -> None:
     with client.queue("/empty").take(timeout=0):
         pass
@@ -92,6 +99,7 @@ ACTIONS: dict[str, tuple[type[Exception], Callable[[Client], object]]] = {
     "transaction": (QuotaExceeded, exceed_quota),
     "entry of a block": (WaitTimeout, take_from_empty_queue),
     "exit of a block": (LockLost, lose_lock),
+    "cancelled call": (LockLost, call_after_loss),
     "leader": (ZeroDivisionError, lambda client: client.election("/leader").run(fail)),
     "update": (ZeroDivisionError, fail_in_update),
 }
