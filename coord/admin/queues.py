@@ -192,11 +192,11 @@ async def find_item(client: Client, directories: Sequence[str], name: str) -> Fo
     return None
 
 
-async def settle_items(client: Client, items: Sequence[FoundItem], how: Settlement, settled: list[FoundItem]) -> None:
+async def settle_items(client: Client, items: Sequence[FoundItem], how: Settlement, settled: list[str]) -> None:
     """Move or delete the items in their order, each in one transaction with the deletion of its claim.
 
-    The settled items are appended to `settled`, even if a later transaction fails. An item that has changed since it
-    was found is skipped.
+    The names of the settled items are appended to `settled`, even if a later transaction fails. An item that has
+    changed since it was found is skipped.
     """
     for start in range(0, len(items), SETTLE_BATCH_SIZE):
         batch = list(items[start : start + SETTLE_BATCH_SIZE])
@@ -211,7 +211,7 @@ async def settle_items(client: Client, items: Sequence[FoundItem], how: Settleme
                 changed_item, _ = steps[error.op_index]
                 batch.remove(changed_item)
             else:
-                settled += batch
+                settled += [split(item.path)[1] for item in batch]
                 break
 
 

@@ -35,7 +35,7 @@ from coord.cli.common.znode_documents import data_document
 from coord.cli.common.znode_paths import parse_item_name, path_argument
 from coord_client import Client
 from coord_client._runtime.concurrency import for_each
-from coord_protocol.paths import join, split
+from coord_protocol.paths import join
 from coord_protocol.printable import printable
 from coord_protocol.queues import DEAD, ITEMS, Settlement, is_item_name
 
@@ -268,17 +268,18 @@ def _choose_items(cluster: ClusterOptions, path: str, items: Sequence[str], *, d
 def _settle(cluster: ClusterOptions, choice: _Choice, how: Settlement, *, force: bool, as_json: bool) -> None:
     """Retry or drop the items, and print the result. Raises `Failure` if an item is missing or held."""
     verb = "dropped" if how is Settlement.CONSUME else "retried"
-    done_items: list[FoundItem] = []
+    settled: list[str] = []
     try:
-        found = cluster.write(partial(_settle_all, choice=choice, how=how, done=done_items, force=force), is_list=True)
+        found = cluster.write(partial(_settle_all, choice=choice, how=how, settled=settled, force=force), is_list=True)
     except Failure as error:
-        if not done_items:
+        if not settled:
             raise
-        state = f"{len(done_items):,} of {len(choice.names):,} items are known to be {verb} already"
+        if as_json:
+            click.echo(json.dumps({"path": choice.queue, verb: settled}))
+        state = f"{verb} at least {len(settled):,} of {len(choice.names):,} items before this error"
         raise Failure(f"{error.message}\n{state}", error.exit_code) from None
 
-    done = {split(item.path)[1] for item in done_items}
-    settled = [name for name in choice.names if name in done]
+    done = set(settled)
     held = [name for name in choice.names if name in found and name not in done]
     missing = [name for name in choice.names if name not in found]
     holders = {name: found[name].holder for name in settled if found[name].claims}
@@ -310,9 +311,9 @@ def _settle(cluster: ClusterOptions, choice: _Choice, how: Settlement, *, force:
 
 
 async def _settle_all(
-    client: Client, choice: _Choice, how: Settlement, done: list[FoundItem], *, force: bool
+    client: Client, choice: _Choice, how: Settlement, settled: list[str], *, force: bool
 ) -> dict[str, FoundItem]:
-    """Try once to settle each item, and append the settled items to `done`. Return the items that exist."""
+    """Try once to settle each item, and return the items that exist. `settle_items` fills `settled`."""
     directory_names = [DEAD] if choice.only_dead else [ITEMS, DEAD]
     directories = [join(choice.queue, name) for name in directory_names]
     found: dict[str, FoundItem] = {}
@@ -326,5 +327,5 @@ async def _settle_all(
 
     existing = [found[name] for name in choice.names if name in found]
     allowed = [item for item in existing if force or not item.claims]
-    await settle_items(client, allowed, how, done)
+    await settle_items(client, allowed, how, settled)
     return found

@@ -8,7 +8,7 @@ from contextlib import suppress
 import pytest
 
 import coord_client
-from coord.admin.queues import FoundItem, find_item, settle_items
+from coord.admin.queues import find_item, settle_items
 from coord_client import ACL, LockLost
 from coord_client.recipes.queue._claims import SETTLE_BATCH_SIZE
 from coord_client.sync import Client, Queue, connect
@@ -132,12 +132,13 @@ def test_history_names_the_worker_that_fails_all_jobs(shell: Shell, client: Clie
 async def test_item_that_is_taken_after_it_was_found_is_skipped(coord_address: str) -> None:
     async with coord_client.connect(coord_address) as client:
         queue = client.queue("/jobs")
-        found = [await find_item(client, ["/jobs/items"], name) for name in await queue.put_all([b"a", b"b"])]
+        names = await queue.put_all([b"a", b"b"])
+        found = [await find_item(client, ["/jobs/items"], name) for name in names]
         async with queue.take():
-            settled: list[FoundItem] = []
+            settled: list[str] = []
             await settle_items(client, list(filter(None, found)), Settlement.CONSUME, settled)
 
-    assert settled == found[1:]
+    assert settled == names[1:]
 
 
 def test_retry_that_a_quota_stops_says_how_many_items_it_has_moved(
@@ -151,9 +152,9 @@ def test_retry_that_a_quota_stops_says_how_many_items_it_has_moved(
     refused = shell.ask("queue", "retry", "/jobs", "--dead")
 
     assert refused.code == 1
-    assert f"{SETTLE_BATCH_SIZE} of {total} items are known to be retried" in refused.stderr
+    assert f"retried at least {SETTLE_BATCH_SIZE} of {total} items" in refused.stderr
     assert len(client.get_children("/jobs/items")) == SETTLE_BATCH_SIZE
-    assert "known to be" not in shell.ask("queue", "retry", "/jobs", "--dead").stderr
+    assert "retried at least" not in shell.ask("queue", "retry", "/jobs", "--dead").stderr
 
 
 def test_drop_that_an_acl_stops_says_how_many_items_it_has_deleted(shell: Shell, jobs: Queue[bytes]) -> None:
@@ -161,10 +162,10 @@ def test_drop_that_an_acl_stops_says_how_many_items_it_has_deleted(shell: Shell,
     due = jobs.put_all([b""] * SETTLE_BATCH_SIZE)
     assert shell.ask("acl", "set", "/jobs/dead", "world:anyone:r").code == 0
 
-    refused = shell.ask("queue", "drop", "/jobs", *due, dead, "--yes")
+    refused = shell.ask("queue", "drop", "/jobs", *due, dead, "--yes", "--json")
 
-    assert refused.code == 4
-    assert f"{SETTLE_BATCH_SIZE} of {SETTLE_BATCH_SIZE + 1} items are known to be dropped" in refused.stderr
+    assert (refused.code, refused.document) == (4, {"path": "/jobs", "dropped": due})
+    assert f"dropped at least {SETTLE_BATCH_SIZE} of {SETTLE_BATCH_SIZE + 1} items" in refused.stderr
     assert states(shell) == {dead: "dead"}
 
 

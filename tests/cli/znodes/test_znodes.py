@@ -263,9 +263,9 @@ def test_rm_that_stops_at_a_later_path_says_how_many_znodes_it_has_deleted(
     refused = shell.ask("rm", *options, "/a", "/b", "/missing", "/c")
 
     assert refused.code == 1
-    assert "2 znodes are known to be deleted" in refused.stderr
+    assert "deleted at least 2 znodes" in refused.stderr
     assert shell.ask("ls").lines == ["c"]
-    assert "known to be" not in shell.ask("rm", *options, "/missing").stderr
+    assert "deleted at least" not in shell.ask("rm", *options, "/missing").stderr
 
 
 def test_rm_that_an_acl_stops_inside_a_subtree_says_how_many_znodes_it_has_deleted(shell: Shell) -> None:
@@ -277,7 +277,7 @@ def test_rm_that_an_acl_stops_inside_a_subtree_says_how_many_znodes_it_has_delet
     refused = shell.ask("rm", "-r", "--yes", "/app")
 
     assert refused.code == 4
-    assert f"{BATCH_SIZE} znodes are known to be deleted" in refused.stderr
+    assert f"deleted at least {BATCH_SIZE} znodes" in refused.stderr
     assert len(shell.ask("ls", "/app/users").lines) == 1
 
 
