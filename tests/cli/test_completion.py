@@ -81,8 +81,8 @@ def test_single_match_includes_its_children(shell: Shell) -> None:
     assert offered(shell, "get", "/app") == ["/apple", "/apple/core"]
 
 
-@pytest.mark.parametrize("last", ["c", "c\u202e"], ids=["printable", "unprintable"])
-def test_shortened_list_has_the_common_prefix_of_all_matches(shell: Shell, last: str) -> None:
+@pytest.mark.parametrize(("last", "offered_last"), [("c", "c"), ("c\u202e", "b")], ids=["printable", "unprintable"])
+def test_shortened_list_has_the_common_prefix_of_all_matches(shell: Shell, last: str, offered_last: str) -> None:
     names = [*(f"a-{number:04}" for number in range(MAX_COMPLETIONS)), "b", last]
     with connect(shell.servers) as client:
         client.transaction(*(Create(f"/banana/{name}") for name in names))
@@ -90,7 +90,7 @@ def test_shortened_list_has_the_common_prefix_of_all_matches(shell: Shell, last:
     candidates = offered(shell, "get", "/banana/")
 
     assert len(candidates) == MAX_COMPLETIONS
-    assert not all(candidate.startswith("/banana/a") for candidate in candidates)
+    assert (candidates[0], candidates[-1]) == ("/banana/a-0000", f"/banana/{offered_last}")
 
 
 def test_slash_completes_to_children_of_root(shell: Shell) -> None:
