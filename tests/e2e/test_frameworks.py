@@ -404,7 +404,7 @@ def test_idle_django_job_and_leader_keep_no_database_connection(
 
 
 COUNTS_WITH_ATOMIC_REQUESTS = """
-import time
+import threading, time
 from django.conf import settings
 from django.core.wsgi import get_wsgi_application
 from django.db import connection, transaction
@@ -414,6 +414,7 @@ from coord_client.fencing import admit_in_sql
 from coord_client.sync import client_per_process, connect
 
 get_client = client_per_process(connect)
+all_released = threading.Barrier(3)
 
 def increment(cursor):
     cursor.execute("SELECT max(id) FROM shop_line")
@@ -426,6 +427,7 @@ def respond():
 def unprotected(request):
     with get_client().lock("/count"):
         increment(connection.cursor())
+    all_released.wait(60)  # so that the outcome does not depend on the machine's speed
     return respond()
 
 @transaction.non_atomic_requests
@@ -462,7 +464,7 @@ def test_lock_in_a_view_with_atomic_requests_needs_one_of_the_two_remedies(
     with serving("gunicorn --bind fd://{} --threads 3 shop:application", listener):
         assert count_increments("committing") == 3
         assert count_increments("fenced") == 3
-        assert count_increments("unprotected") < 3
+        assert count_increments("unprotected") == 1
 
 
 LOCKS_IN_AN_ASYNC_VIEW = """
