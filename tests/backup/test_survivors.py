@@ -2,6 +2,8 @@
 
 from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
@@ -9,14 +11,13 @@ from coord.backup.bootstrap import load, machine_without_clients
 from coord.backup.errors import BootstrapError
 from coord.backup.survivors import Survivor, losses, most_up_to_date, salvage
 from coord.core.raft.membership import Configuration, Membership
-from coord.core.raft.ready import Persist
 from coord.core.raft.types import Index, Integrity, MemberId
 from coord.server.storage.errors import CorruptLog, CorruptSnapshot, DamagedDirectory, DirectoryInUse
 from coord.server.storage.files import RealFiles, StoppedFiles
 from coord.server.storage.store import Store
 from tests.backup.building import CLUSTER, SEGMENT_BYTES, OldCluster
 from tests.server.storage.building import append, entry_batch
-from tests.server.storage.lives import entries, fetch, leaders_file, live_store, place, snapshot_path
+from tests.server.storage.lives import entries, fetch, leaders_file, live_store, place, set_integrity, snapshot_path
 from tests.server.storage.simulated import SimulatedFiles
 from tests.server.storage.snapshot_files import log_begins_at_the_newest, two_snapshots
 
@@ -78,11 +79,14 @@ def test_losses_name_missing_members(
     assert (lost.members, lost.missing, lost.has_majority) == ((1, 2, 3), missing, has_majority)
 
 
-def test_survivor_that_had_lost_data_is_incomplete(old_cluster: OldCluster, tmp_path: Path) -> None:
+@pytest.mark.parametrize("integrity", [Integrity.LOST, Integrity.UNSURE])
+def test_survivor_that_may_have_lost_data_is_incomplete(
+    old_cluster: OldCluster, tmp_path: Path, integrity: Integrity
+) -> None:
     """Other members may have been the majority for what it had lost."""
     directories = [old_cluster.member(tmp_path / str(member), member, 30) for member in (1, 2)]
     with closing(Store.open(RealFiles(str(directories[1])), MemberId(2))) as store:
-        store.write([Persist(1, None, None, [], integrity=Integrity.LOST)])
+        store.write([set_integrity(integrity)])
     survivors = [Survivor(StoppedFiles(str(directory))) for directory in directories]
 
     lost = losses(survivors, load(survivors[0]))
@@ -222,7 +226,7 @@ def test_snapshot_that_the_log_does_not_reach_is_not_used() -> None:
 
     files.content(snapshot_path(20))[-1] ^= 1
 
-    with pytest.raises(CorruptSnapshot):
+    with pytest.raises(CorruptSnapshot, match="the log begins after index 20"):
         Survivor(files)
 
 
@@ -257,15 +261,12 @@ def test_directory_that_has_lost_its_log_is_damaged() -> None:
 
 
 @pytest.mark.parametrize("missing", [0, 5, -1], ids=["first", "middle", "last"])
-def test_log_with_a_missing_entry_is_not_loaded(
-    old_cluster: OldCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, missing: int
-) -> None:
-    survivor = Survivor(StoppedFiles(str(old_cluster.member(tmp_path / "1", 1, 10))))
-    batches = list(survivor.batches())
-    monkeypatch.setattr(survivor, "batches", lambda: iter(batches))
-    load(survivor)
+def test_log_with_a_missing_entry_is_not_loaded(old_cluster: OldCluster, missing: int) -> None:
+    batches = old_cluster.batches[:10]
+    saved: Any = SimpleNamespace(end=old_cluster.log_id(10), pieces=list, batches=lambda: batches)
+    load(saved)
 
     del batches[missing]
 
     with pytest.raises(BootstrapError, match="the data is damaged"):
-        load(survivor)
+        load(saved)

@@ -145,7 +145,9 @@ def test_step_reports_each_failed_call_that_the_data_depends_on(name: str) -> No
             break
         is_reported.append(False)
 
-    assert all(is_reported[:2] if name == "stop" else is_reported)
+    mark_calls = 2  # a stop begins with the write and the sync of its mark
+    assert len(is_reported) >= mark_calls
+    assert all(is_reported[:mark_calls] if name == "stop" else is_reported)
 
 
 @pytest.mark.parametrize("name", ["cluster id", "restart of the log"])
@@ -162,8 +164,7 @@ def test_start_with_a_failed_call_loses_nothing(name: str) -> None:
 
         if files.fail_at:
             break
-        if number % 2:
-            files = files.after_crash(nothing)
+        assert after_power_loss(files) == expected
         assert content_of(live_store(files)) == expected
 
 
