@@ -7,6 +7,7 @@ from contextlib import suppress
 
 import pytest
 
+import coord_client
 from coord_client import Create, LockLost, NoNode, QuotaExceeded, SessionExpired, WaitTimeout
 from coord_client.sync import Client, connect
 from coord_protocol.requests import OpCode
@@ -122,7 +123,7 @@ async def test_write_that_ends_with_its_session_frees_the_variables_of_its_calle
         server.unresumable.update(server.sessions)
         return Action.CUT_BEFORE
 
-    async def handle() -> None:
+    async def handle(client: coord_client.Client) -> None:
         _buffer = new_buffer()
         with suppress(SessionExpired):
             await client.delete("/a")
@@ -131,7 +132,7 @@ async def test_write_that_ends_with_its_session_frees_the_variables_of_its_calle
     server.on_request = expire_session
     async with client_of(server) as client:
         for _ in range(10):
-            await handle()
+            await handle(client)
 
         assert len(buffers) < 5
 
