@@ -1,0 +1,32 @@
+"""Files of the history on a disk with faults. `tests/core/state/history` tests their content."""
+
+from coord.core.replica.disk_requests import HistoryFile, ReadHistory, WriteHistory
+from coord.server.storage.history_files import HistoryFiles
+from coord_protocol.requests import OpCode
+from tests.core.state.history.reading import FIRST, User, cluster_of, small_world
+from tests.server.storage.simulated import SimulatedFiles, call_numbers, nothing
+
+
+def test_disk_confirms_a_file_and_its_removal_only_when_they_are_durable() -> None:
+    world = small_world()
+    User(world).count("/a", 10)
+    User(world, is_operator=True).do(OpCode.SNAPSHOT)
+    index, cluster = world.leader.status().snapshot.index, cluster_of(world)
+    source = HistoryFiles(world.disks[FIRST].directory, index, cluster)
+    head = source.heads[0]
+    file = HistoryFile(head, source.read(ReadHistory(head)).body or b"")
+
+    for number in call_numbers():
+        files = SimulatedFiles()
+        history = HistoryFiles(files, 0, cluster)
+        files.fail_call(number)
+        written = history.write(WriteHistory([], file))
+        if files.fail_at:
+            break
+        assert not written.is_stored
+    files.fail_at.clear()
+
+    assert written.is_stored
+    assert HistoryFiles(files.after_crash(nothing), index, cluster).read(ReadHistory(head)).body == file.body
+    assert history.write(WriteHistory([head], None)).is_stored
+    assert HistoryFiles(files.after_crash(nothing), index, cluster).heads == []
