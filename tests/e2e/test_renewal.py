@@ -72,7 +72,7 @@ def test_server_and_command_take_up_renewed_files(tmp_path: Path, monkeypatch: p
                 publish(volume, "new", address, days=100)
 
                 wait_until(lambda: log.read_text().count("in use for new connections") >= 2)
-                assert expiry() > first_expiry
+                wait_until(lambda: expiry() > first_expiry)  # a busy server keeps its previous answer for a while
                 assert "is valid for 100 days" in run("doctor")
                 server.terminate()
                 server.wait(TEST_TIMEOUT)
