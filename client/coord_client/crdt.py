@@ -262,9 +262,11 @@ class CrdtRegister:
         Raises:
 
         - `ConnectionLost`: the reply was lost, so the write may or may not have been applied.
+        - `SessionExpired`: the session has ended, and the client held a lock at the time of the call.
         """
         require_type("text", text, str)
-        response = await _write(self._session, self._server_path, self._acl, DataType.REGISTER, text.encode(), seen)
+        with self._session.lifetime.pinned():  # unlike the other CRDT writes, a late one would replace a newer value
+            response = await _write(self._session, self._server_path, self._acl, DataType.REGISTER, text.encode(), seen)
         return _parse_texts(response)
 
 

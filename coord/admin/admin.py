@@ -105,7 +105,8 @@ class Admin:
         - `OperationTimeout`: the connected server did not reply.
         """
         server_path = self._session.chroot.to_server(path)
-        await set_policy(self._client, server_path, policy, acl, timeout)
+        with self._session.lifetime.pinned():
+            await set_policy(self._client, server_path, policy, acl, timeout)
 
     async def get_policy(self, path: str, *, inherited: bool = False) -> Policy | None:
         """Look up the policy of a subtree.
@@ -141,7 +142,8 @@ class Admin:
         - `OperationTimeout`: the connected server did not reply.
         """
         server_path = self._session.chroot.to_server(path)
-        return await clear_policy(self._client, server_path, timeout)
+        with self._session.lifetime.pinned():
+            return await clear_policy(self._client, server_path, timeout)
 
     async def revoke_lease(self, lease_id: int) -> None:
         """End any client's lease or session and delete its znodes, for example to free a stuck lock.
@@ -275,6 +277,7 @@ class Admin:
 
     async def _call_as_operator(self, opcode: OpCode, record: Record, *, is_repeatable: bool = False) -> bytes:
         async def call(client: Client) -> bytes:
-            return await call_extension(client.session, opcode, record.encode(), is_repeatable=is_repeatable)
+            with client.session.lifetime.pinned():
+                return await call_extension(client.session, opcode, record.encode(), is_repeatable=is_repeatable)
 
         return await as_operator(self._client, call)

@@ -25,6 +25,7 @@ from coord_client._grants.blocks import outside_of_blocks
 from coord_client._operations.pages import ChildPages
 from coord_client._operations.policies import read_crdt_type, read_policy, require_policies
 from coord_client._runtime.timeouts import REPLY_TIMEOUT, timeout_to_seconds
+from coord_client._session.lifetime import pin_session
 from coord_client._session.request import Request
 from coord_client._session.session import Session
 from coord_protocol.arguments import require_seconds, require_type
@@ -218,7 +219,12 @@ async def _end_crdt_policy(client: Client, server_path: str, old: Policy, new: P
     except BaseException:
         if closed_version is not None:
             # The write expects the version of the closed policy, so that it does not undo a later change.
-            with outside_of_blocks(), anyio.move_on_after(REOPEN_TIMEOUT, shield=True), suppress(CoordError):
+            with (
+                outside_of_blocks(),
+                pin_session(None),
+                anyio.move_on_after(REOPEN_TIMEOUT, shield=True),
+                suppress(CoordError),
+            ):
                 await _set_policy_data(session, server_path, opened, closed_version)
         raise
 

@@ -147,3 +147,20 @@ async def test_update_does_not_flood_a_server_that_lacks_its_commit(monkeypatch:
                 world.heal()
 
             assert dict(limits) == {"mails": 2, "calls": 2}
+
+
+async def test_update_does_not_wait_for_a_registered_record_without_a_quorum() -> None:
+    async with coord.simulated(seed=1) as world:
+        await connect_writer(world)
+        client = await world.connect(read_only=True, servers=[3])
+        async with client.replicated("/limits", int) as limits, limits.register("own", 1):
+            world.partition({client}, {1, 2, 3})
+            await trio.sleep(30)
+            world.heal()
+            world.kill(1)
+            world.kill(2)
+            await trio.sleep(30)
+            assert "own" not in limits
+
+            with pytest.raises(NotReadOnly), trio.fail_after(10):
+                await limits.set("own", 2)

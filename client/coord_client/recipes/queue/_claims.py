@@ -92,19 +92,17 @@ class Claims:
                 return
         await send(first=operations)
 
-    async def settle_free(self, names: Collection[str] | None, how: Settlement) -> list[str]:
+    async def settle_free(self, names: Collection[str] | None, how: Settlement, settled: list[str]) -> None:
         """Move or delete the named items, or all items if `names` is None. Held items are skipped.
 
-        Returns the names of the settled items.
+        The names of the settled items are appended to `settled`, even if the call fails.
         """
         await self.require_coord()
         candidates = await self._find_candidates(names)
         item_names = sorted(name for name in candidates if is_item_name(name))
 
-        settled = []
         for start in range(0, len(item_names), SETTLE_BATCH_SIZE):
             settled += await self._settle_batch(item_names[start : start + SETTLE_BATCH_SIZE], how)
-        return settled
 
     async def _settle_batch(self, names: list[str], how: Settlement) -> list[str]:
         """Settle items in one transaction, retrying without each item that is refused. Return the settled names."""

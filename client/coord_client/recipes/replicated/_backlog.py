@@ -17,10 +17,11 @@ from random import Random
 from typing import Final
 
 from coord_client._grants.blocks import build_write_refusal, find_ended_grant
+from coord_client._session.lifetime import SessionLifetime
 from coord_client.recipes.replicated._batch import Update, UpdateBatch
 from coord_client.recipes.replicated._draft import Attempt, RecordView
 from coord_client.recipes.replicated._moment import Moment
-from coord_protocol.errors import CoordError
+from coord_protocol.errors import CoordError, SessionExpired
 
 MAX_BATCH_SECONDS: Final = 0.1
 """Time after which a batch stops running further functions, so that other tasks can use the event loop."""
@@ -36,9 +37,10 @@ of 16 made their waits four times as long.
 class UpdateBacklog:
     """The updates whose callers are waiting, in the order of their calls. `clock` returns the time in seconds."""
 
-    def __init__(self, clock: Callable[[], float], rng: Random) -> None:
+    def __init__(self, clock: Callable[[], float], rng: Random, lifetime: SessionLifetime) -> None:
         self._clock = clock
         self._rng = rng
+        self._lifetime = lifetime
         self.updates: dict[Update, None] = {}
         self._batch_began_at = 0.0
 
@@ -61,12 +63,14 @@ class UpdateBacklog:
         return next_due_at
 
     def _add_to_batch(self, update: Update, batch: UpdateBatch) -> None:
-        """Add an update as a reader or a writer. A writer fails instead if its caller has lost a grant."""
+        """Add an update as a reader or a writer. A writer fails instead if its caller has lost a grant or a session."""
         attempt = update.attempt_in(batch.view)
         if not update.needs_commit(attempt):
             batch.readers.append(update)
         elif lost_grant := find_ended_grant(update.blocks):
             self.fail([update], build_write_refusal(lost_grant))
+        elif self._lifetime.has_expired(update.relied_on):
+            self.fail([update], SessionExpired())
         else:
             batch.add_writer(update, attempt)
 

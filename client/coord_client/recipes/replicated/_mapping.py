@@ -251,13 +251,16 @@ class Replicated(Generic[V]):
           by default.
         - `OperationTimeout`: the timeout has passed, or no server was reachable for the client's `retry_timeout`.
         - `LockLost`: the fence was refused.
+        - `SessionExpired`: the session has ended, and the commit was already sent, or the client held a lock at the
+          time of the call.
         """
         self._require_usable()
         if not callable(function):
             raise wrong_type("function", function, "a function that takes a draft")
 
         run_function = partial(self._run, copy_context(), function)
-        update = Update(run_function, build_fence_checks(fence), current_blocks(), new_event())
+        relied_on = self._client.session.lifetime.relied_on
+        update = Update(run_function, build_fence_checks(fence), current_blocks(), relied_on, new_event())
         with within(timeout) as scope:
             with suppress(ClusterReset):  # the function has not run yet
                 await self._client.session.wait_connected()
@@ -318,9 +321,10 @@ class Replicated(Generic[V]):
 
         The record is an ephemeral znode, so if the process dies, the servers delete the record when its session
         expires. While the block runs, a deleted record is created again, with the latest value that this replica wrote
-        for the key. If the servers refuse that, a warning is logged. The block is never interrupted, because a
-        registration provides no mutual exclusion. If the block ends normally while the client is connected, the record
-        has disappeared from this replica by the end of the `with` statement.
+        for the key, and this replica's updates wait for it. If the servers refuse the record, a warning is logged.
+
+        The block is never interrupted, because a registration provides no mutual exclusion. If the block ends normally
+        while the client is connected, the record has disappeared from this replica by the end of the `with` statement.
 
         The call replaces another process's registration of the same key, which is usually left over from before a
         restart. While this registration has itself been replaced, an update that writes the key raises `NodeExists`.
@@ -335,6 +339,8 @@ class Replicated(Generic[V]):
         Raises:
 
         - `NodeExists`: the key has an ordinary, persistent record.
+        - `SessionExpired`: the session has ended before the block began, and the client held a lock at the time of the
+          call.
         - `ValueError`: this replica has already registered the key.
         """
         require_type("key", key, str)
@@ -350,8 +356,10 @@ class Replicated(Generic[V]):
         )
         registered[key] = registration
         try:
-            await registration.begin()
+            with self._client.session.lifetime.pinned():
+                await registration.begin()
             await self.sync()
+            registration.is_expected = True
             keep = partial(on_behalf_of, current_blocks(), registration.keep)
             async with running(self._client, partial(repeat_until_closed, keep)):
                 yield

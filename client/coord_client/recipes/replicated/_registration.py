@@ -35,7 +35,8 @@ class Registration:
         """Whether a creation has succeeded, or has an unknown outcome."""
         self._session_id = 0
         """This client's latest session that owned the znode. A lagging server may still show it after it expired."""
-        self._has_warned = False
+        self.is_expected = False
+        """Whether the record exists, or `keep` is about to create it again. False after a refusal to do that."""
 
     async def begin(self) -> None:
         """Create the znode, replacing another session's znode. Raises `NodeExists` for a persistent znode."""
@@ -47,6 +48,8 @@ class Registration:
                 await self._create(deletion)
                 return
 
+            # A former holder must not replace the registration of its successor.
+            self._client.session.lifetime.require_pinned_session(definite=not self._may_exist)
             stat = await self._client.exists(self._path)
             if stat is not None and not stat.ephemeral_owner:
                 raise NodeExists(self._path, "it is a persistent record; delete it, or register another key")
@@ -56,18 +59,22 @@ class Registration:
 
         This never replaces a znode, because two processes with the same key would then replace each other forever.
         """
-        stat, watch = await self._client.exists_and_watch(self._path)
         try:
-            with suppress(NodeExists):
-                if stat is None:
-                    await self._create([])
-                else:
-                    self._check_owner(stat)
-                    await watch.wait()
+            await self._create_or_watch()
         except (ApiError, LockLost) as error:
             if not isinstance(error, TEMPORARY):
                 self._warn(error)
             raise
+
+    async def _create_or_watch(self) -> None:
+        stat, watch = await self._client.exists_and_watch(self._path)
+        try:
+            if stat is None:
+                with suppress(NodeExists):
+                    await self._create([])
+            else:
+                self._check_owner(stat)
+                await watch.wait()
         finally:
             watch.cancel()
 
@@ -90,7 +97,7 @@ class Registration:
         """Remember the session if the existing znode is ours, and warn if it belongs to another client."""
         if self._is_ours(stat):
             self._session_id = stat.ephemeral_owner
-            self._has_warned = False
+            self.is_expected = True
         elif not stat.ephemeral_owner:
             self._warn("its key has an ordinary record; delete that record")
         elif stat.ephemeral_owner != self._session_id:
@@ -99,9 +106,9 @@ class Registration:
             )
 
     def _warn(self, reason: object) -> None:
-        """Log a warning, but only once until the record is registered again."""
-        if not self._has_warned:
-            self._has_warned = True
+        """Stop expecting the record, and log that once, until the record is registered again."""
+        if self.is_expected:
+            self.is_expected = False
             log.warning("%s: cannot register the record again: %s", self._path, reason)
 
     def _is_ours(self, stat: Stat) -> bool:
