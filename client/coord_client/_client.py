@@ -260,6 +260,7 @@ class Client(BaseClient):
         - `WaitTimeout`: with `wait`, this worker got no period until the timeout.
         - `OperationTimeout`: no server answered within `timeout` or, without `wait`, within the client's
           `retry_timeout`. If this worker was just claiming a period, that period is skipped.
+        - `QuotaExceeded`: the servers have no room for the run. With `wait` and no `timeout`, the call waits for room.
         - `LockLost`: the job's lock was lost during the block.
         """
         return once_per(self, path, interval, wait=wait, timeout=timeout, grace_period=grace_period)

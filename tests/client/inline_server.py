@@ -21,6 +21,7 @@ from typing import Final, NamedTuple
 import anyio
 
 from coord.core.config import HistorySettings
+from coord.core.replica.inputs import DiskSpaceChanged
 from coord.core.state.cluster.members import ClusterIdentity
 from coord.core.state.sessions.leases import Lease
 from coord.core.state.znodes.znode import Znode
@@ -266,6 +267,11 @@ class InlineServer:
         machine.cluster = ClusterIdentity(
             Random(machine.cluster.id).getrandbits(63), machine.cluster.secret[::-1] + b"other"
         )
+
+    def set_room(self, *, has_room: bool) -> None:
+        """Fill the server's disk, or free it again."""
+        self._world.give(self._world.leader.member, DiskSpaceChanged(has_room))
+        self._run()
 
     def children(self, path: str) -> list[str]:
         """Names of the children, oldest first, without /zookeeper. Empty if the znode does not exist."""

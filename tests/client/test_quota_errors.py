@@ -6,17 +6,11 @@ import anyio
 import pytest
 
 from coord.admin import Admin, DataType, Policy
-from coord.cli.znodes.quota import format_limits
-from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH
 from coord_client import Client, Create, QuotaExceeded
 from coord_protocol.requests import OpCode
 from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.opening import client_of
-
-
-async def limit(client: Client, subtree: str, **limits: int) -> None:
-    await client.ensure_path(subtree)
-    await client.put(QUOTA_PATH + subtree + LIMITS, format_limits(**limits), make_parents=True)
+from tests.client.quotas import limit
 
 
 async def take_lock(client: Client) -> None:

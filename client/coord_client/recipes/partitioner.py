@@ -55,7 +55,7 @@ from coord_client._session.watches import Watch
 from coord_client.recipes._assignment import assign
 from coord_client.recipes._common.background import in_background, in_foreground
 from coord_client.recipes._common.contender import EXCLUSIVE, READER, OwnContender
-from coord_client.recipes._common.recovery import read_or_watch
+from coord_client.recipes._common.recovery import read_or_watch, retry_until_there_is_room
 from coord_client.recipes.holding import Held, Role, require_margin
 from coord_protocol.arguments import wrong_type
 from coord_protocol.errors import BadVersion, NodeExists, NoNode, RequestTooLarge
@@ -110,7 +110,7 @@ class Partitioner(Generic[Id]):
 
         The calls run concurrently. If a partition moves, or if this call is cancelled (in a thread: Ctrl-C), `work`
         gets a graceful shutdown, during which it still owns the partition: see `Grant`. A loss stops it like the block
-        of a lock. This call continues through connection loss and session expiry.
+        of a lock. This call continues through connection loss, session expiry, and a full quota or disk.
 
         If `work` returns, the worker keeps the partition. If it raises an error, the error is logged, and `work` is
         called again after a pause, so one bad partition does not stop the others.
@@ -161,9 +161,20 @@ class Partitioner(Generic[Id]):
         list_znode = OwnContender(self._client, self._lists_path, READER, own_list, worker_id)
         list_cache: dict[str, bytes] = {}
 
-        tasks.start_soon(_repeat_then_delete, list_znode, partial(_publish_list, list_znode))
-        tasks.start_soon(_repeat_then_delete, membership, partial(self._assign_when_first, membership, list_cache))
-        tasks.start_soon(_repeat_forever, partial(self._follow_assignment, worker_id, share))
+        tasks.start_soon(self._repeat_then_delete, list_znode, partial(_publish_list, list_znode))
+        tasks.start_soon(self._repeat_then_delete, membership, partial(self._assign_when_first, membership, list_cache))
+        tasks.start_soon(self._repeat_forever, partial(self._follow_assignment, worker_id, share))
+
+    async def _repeat_forever(self, step: Callable[[], Awaitable[None]]) -> None:
+        while True:
+            await retry_until_there_is_room(self._client, partial(retry_forever, step))
+
+    async def _repeat_then_delete(self, znode: OwnContender, step: Callable[[], Awaitable[None]]) -> None:
+        """Like `_repeat_forever`, and delete `znode` at the end."""
+        try:
+            await self._repeat_forever(step)
+        finally:
+            await znode.delete_znode()
 
     async def _follow_assignment(self, worker_id: str, share: "_Share[Id]") -> None:
         """Adjust the running partitions to the assignment, and wait until the assignment changes."""
@@ -316,19 +327,6 @@ async def _publish_list(list_znode: OwnContender) -> None:
     if is_unchanged:
         await list_znode.changed.wait()
     await list_znode.try_delete_znode()
-
-
-async def _repeat_forever(step: Callable[[], Awaitable[None]]) -> None:
-    while True:
-        await retry_forever(step)
-
-
-async def _repeat_then_delete(znode: OwnContender, step: Callable[[], Awaitable[None]]) -> None:
-    """Like `_repeat_forever`, and delete `znode` at the end."""
-    try:
-        await _repeat_forever(step)
-    finally:
-        await znode.delete_znode()
 
 
 def _encode(value: object) -> str:

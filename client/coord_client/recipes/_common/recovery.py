@@ -1,4 +1,4 @@
-"""Reads and deletions for recipes that stay correct if the session or the znode changes in the meantime."""
+"""Requests of recipes that outlast trouble: a change of the session or of the znode, or servers without room."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
@@ -13,12 +13,18 @@ from coord_client._runtime.logs import log
 from coord_client._runtime.retry import retry_forever
 from coord_client._session.session_state import SessionState
 from coord_client._session.watches import Watch
-from coord_protocol.errors import ClientClosed, ClusterReset, CoordError, LockLost, NoNode
+from coord_protocol.errors import ClientClosed, ClusterReset, CoordError, LockLost, NoNode, QuotaExceeded
 
 T = TypeVar("T")
 
 REFUSAL_PAUSE: Final = 2.0
 """Seconds before a refused deletion is repeated. Its cause, such as an ACL or a full disk, needs an operator."""
+
+ROOM_PAUSE: Final = 5.0
+"""Seconds before a request is repeated that a full quota, state or disk has refused."""
+
+ROOM_WARNING_PAUSE: Final = 300.0
+"""Seconds between two warnings of one wait for room. A worker may have a wait for each of its partitions."""
 
 _ALREADY_GONE: Final = (NoNode, LockLost, ClientClosed, ClusterReset)
 """Errors that show that there is nothing left to delete."""
@@ -74,6 +80,23 @@ async def _keep_deleting(client: BaseClient, delete: Callable[[], Awaitable[None
         await anyio.sleep(REFUSAL_PAUSE)
         if client.session.lifetime.expiries != expiries:
             return
+
+
+async def retry_until_there_is_room(client: BaseClient, operation: Callable[[], Awaitable[T]]) -> T:
+    """Retry an operation for as long as a full quota, state or disk refuses it, and log warnings meanwhile.
+
+    `QuotaExceeded` is not among the temporary errors, because a leader's function that raises it would repeat for ever.
+    """
+    next_warning_at = anyio.current_time()
+    while True:
+        try:
+            return await operation()
+        except QuotaExceeded as error:
+            if anyio.current_time() >= next_warning_at:
+                next_warning_at = anyio.current_time() + ROOM_WARNING_PAUSE
+                log.warning("waiting for room, and trying again every %g s: %s", ROOM_PAUSE, error)
+        with client.session.states.until_closed():
+            await anyio.sleep(ROOM_PAUSE)
 
 
 async def read_or_watch(
