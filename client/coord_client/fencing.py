@@ -27,7 +27,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any, Final, Protocol
 
-from coord_client._runtime.platform import lock_file, sync_file
+from coord_client._runtime.platform import lock_file, sync_file, unlock_file
 from coord_protocol.arguments import require_type
 from coord_protocol.errors import StaleToken
 
@@ -70,7 +70,7 @@ class FileFence:
         """Run a `with` block, unless a newer lock holder has already used the resource.
 
         Only one block runs at a time, and this call blocks while another one is running. In async code, call it in a
-        worker thread.
+        worker thread. The block does not cover a forked child that outlives it, so wait for the child inside the block.
 
         Arguments:
 
@@ -80,11 +80,7 @@ class FileFence:
 
         - `StaleToken`: a newer token was admitted before.
         """
-        file = os.open(self.path, os.O_RDWR | os.O_CREAT, 0o644)
-        try:
-            if not lock_file(file):
-                raise NotImplementedError("this system has no flock for FileFence: use admit_in_sql with SQLite")
-
+        with _open_and_lock(self.path) as file:
             newest = int(os.read(file, _TOKEN_BYTES) or b"0")
             if token < newest:
                 raise StaleToken(self.path, token, newest)
@@ -95,8 +91,23 @@ class FileFence:
                 os.write(file, b"%0*d" % (_TOKEN_BYTES, token))
                 sync_file(file)
             yield
+
+
+@contextmanager
+def _open_and_lock(path: str) -> Iterator[int]:
+    """Yield the descriptor of a file, while this process holds the file's lock."""
+    process = os.getpid()
+    file = os.open(path, os.O_RDWR | os.O_CREAT, 0o644)
+    try:
+        if not lock_file(file):
+            raise NotImplementedError("this system has no flock for FileFence: use admit_in_sql with SQLite")
+        try:
+            yield file
         finally:
-            os.close(file)
+            if os.getpid() == process:  # a forked child that leaves the block must not end its parent's lock
+                unlock_file(file)
+    finally:
+        os.close(file)
 
 
 def admit_in_sql(cursor: Any, resource: str, token: int) -> None:
