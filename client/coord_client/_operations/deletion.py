@@ -27,7 +27,7 @@ class ListingClient(Protocol):
 
 async def delete_subtree(client: ListingClient, path: str, version: int, deleted: list[str]) -> None:
     """Implement `Client.delete` with `recursive`. The deleted paths are appended to `deleted`, even if it fails."""
-    if client.session.chroot.to_server(path) == "/":
+    if path == "/":  # in a chroot too, where an empty name in a path would delete the whole application
         raise ValueError("the root cannot be deleted; name the znodes below it")
 
     checks: list[Op] = [] if version == ANY_VERSION else [Check(path, version)]

@@ -83,9 +83,10 @@ async def test_recursive_delete_removes_only_the_subtree() -> None:
             await client.delete("/a", recursive=True)  # as in kazoo, a missing znode is no error
 
 
-async def test_recursive_delete_refuses_the_root() -> None:
-    async with client_of(InlineServer()) as client:
-        await client.create("/a")
+@pytest.mark.parametrize("hosts", ["a:1", "a:1/app"])
+async def test_recursive_delete_refuses_the_root(hosts: str) -> None:
+    async with client_of(InlineServer(), hosts=hosts) as client:
+        await client.create("/a", make_parents=True)
         with pytest.raises(ValueError, match="the root cannot be deleted"):
             await client.delete("/", recursive=True)
         assert await client.exists("/a")
