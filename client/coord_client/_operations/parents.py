@@ -6,6 +6,7 @@ from typing import NamedTuple
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Committed, Extension, Op, commit, has_ephemeral
 from coord_protocol.extensions import EnsurePathRequest
+from coord_protocol.paths import parent_of
 from coord_protocol.requests import CreateMode, OpCode
 
 
@@ -39,6 +40,9 @@ def build_parent_operations(client: BaseClient, parent: Parent) -> list[Extensio
     if client.session.chroot.path:
         chroot = Parent("/", mode=CreateMode.PERSISTENT)
         operations.append(_build_ensure_path(client, chroot))
+    ancestor = Parent(parent_of(parent.path))
+    if parent.ttl_ms and ancestor.path != "/":  # the servers would create persistent ancestors, which outlive the TTL
+        operations.append(_build_ensure_path(client, ancestor))
     operations.append(_build_ensure_path(client, parent))
     return operations
 

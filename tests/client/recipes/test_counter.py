@@ -1,6 +1,7 @@
 """Tests of the counter: each addition counts once, with many clients and when replies are lost."""
 
 from contextlib import suppress
+from math import inf, nan
 
 import anyio
 import pytest
@@ -8,7 +9,7 @@ import pytest
 import coord
 from coord_client import Counter
 from coord_protocol.errors import ExtensionUnavailable, InvalidRecord, LockLost
-from tests.client.backends import on_both_backends
+from tests.client.backends import on_asyncio, on_both_backends
 from tests.client.client_world import ClientWorld, in_every_way
 from tests.client.inline_server import InlineServer
 from tests.client.lost_answers import at_every_write
@@ -131,6 +132,45 @@ async def test_counter_expires_after_its_last_addition() -> None:
 
         assert await client.exists(PATH) is None
         assert await counter.add(1) == (1, 0)
+
+
+@on_asyncio
+async def test_expired_counter_leaves_only_the_parents_that_it_has_not_created() -> None:
+    server = InlineServer()
+    async with client_of(server) as client:
+        await client.create("/limits")
+        await client.counter("/limits/ann/logins/window-7", ttl=5).add(1)
+
+        await server.prune()
+
+        assert await client.get_children("/limits") == []
+
+
+@on_asyncio
+async def test_counter_never_resets_if_its_znode_was_created_without_a_ttl() -> None:
+    server = InlineServer()
+    async with client_of(server) as client:
+        await client.counter("/older").add(1)
+        counters = [client.counter(path, ttl=5) for path in ("/failed/ann/10.0.0.1", "/failed/ann", "/older")]
+        for counter in counters:
+            await counter.add(1)
+
+        await server.prune()
+
+        assert [await counter.value() for counter in counters] == [0, 1, 2]
+
+
+@pytest.mark.parametrize("number", [nan, inf, -inf])
+async def test_counter_refuses_numbers_that_are_not_finite(number: float) -> None:
+    async with client_of(InlineServer()) as client:
+        counter = client.counter(PATH, default=0.0)
+
+        with pytest.raises(ValueError, match="finite"):
+            await counter.add(number)
+        with pytest.raises(ValueError, match="finite"):
+            client.counter(PATH, default=number)
+
+        assert await counter.add(1.5) == (1.5, 0.0)
 
 
 async def test_slow_addition_counts_for_the_successor_of_an_expired_counter() -> None:
