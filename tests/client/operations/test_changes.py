@@ -284,3 +284,35 @@ async def test_children_are_listed_in_pages() -> None:
         await client.transaction(*(Create(f"/app/{name}") for name in names))
 
         assert [page async for page in ChildPages(client.session, "/app")] == [names[:0:-1], ["0"]]
+
+
+@on_both_backends
+async def test_resumed_watch_skips_the_changes_that_an_acl_has_hidden() -> None:
+    server = InlineServer()
+    server.create("/orders")
+    async with client_of(server) as client:
+        position = server.zxid
+        server.set_acl("/orders", UNREADABLE)
+        server.create("/orders/hidden")
+        server.set_acl("/orders", OPEN_ACL_UNSAFE)
+        server.create("/orders/visible")
+
+        async with client.watch("/orders", after=position) as changes:
+            change_set = await anext(changes)
+
+        assert [event.path for event in change_set.events] == ["/orders/visible"]
+
+
+@on_both_backends
+async def test_position_includes_the_change_set_that_is_being_handled() -> None:
+    server = InlineServer()
+    async with client_of(server) as client:
+        async with client.watch("/", recursive=True) as changes:
+            server.create("/interrupted")
+            server.create("/next")
+            await anext(changes)
+
+        async with client.watch("/", recursive=True, after=changes.position) as resumed:
+            change_set = await anext(resumed)
+
+        assert [event.path for event in change_set.events] == ["/next"]
