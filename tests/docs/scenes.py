@@ -225,6 +225,15 @@ SCENES: dict[str, dict[str, Scene]] = {
             """,
             'assert await client.queue("/queues/invoices").size() == 0',
         ),
+        "migrate_schema": Scene(
+            """
+            import signal
+            async def migrate_schema():
+                signal.raise_signal(signal.SIGTERM)
+                await client.sync()
+            """,
+            "assert is_migrated",
+        ),
         "handle_record": Scene(
             """
             import signal

@@ -28,7 +28,7 @@ def stop_on_signals(client: ClientFacade, *others: ClientFacade) -> Iterator[Non
     The signal starts a graceful shutdown of the clients: all their work stops at the same time, and no queue hands out
     another item. When all work has finished or used up its grace period, a `SystemExit` interrupts the block, and the
     `with` statement swallows it. In other threads, `run` and `take` also raise `SystemExit`, which ends a thread
-    without a message. `coord_client.stop_on_signals` describes what a second signal does.
+    without a message. `coord_client.stop_on_signals` describes the exit code, errors, and a second signal.
 
     Arguments:
 
@@ -80,6 +80,7 @@ def stop_on_signals(client: ClientFacade, *others: ClientFacade) -> Iterator[Non
             raise  # the application's own exit
         if portal.is_usable:
             portal.call(report_interruption, error, current_blocks())  # the blocks around this one never see the error
+        shutdown.report_replaced_error(error)
 
 
 class _Interruption(Enum):

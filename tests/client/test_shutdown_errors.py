@@ -1,0 +1,324 @@
+"""A graceful shutdown hides no error and no exit code. All signals are real, and async code runs in virtual time."""
+
+import os
+import signal
+import sys
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    asynccontextmanager,
+    contextmanager,
+    suppress,
+)
+from typing import Any, Final, NoReturn
+
+import anyio
+import pytest
+
+from coord_client import Client, Grant, Item, stop_on_signals, sync
+from coord_client._signals import ERROR_TIME
+from tests.client.backends import on_asyncio, on_both_backends
+from tests.client.inline_server import InlineServer
+from tests.client.opening import client_of
+from tests.waiting import WAIT_TIMEOUT
+
+Work = Callable[[Any], Awaitable[object]]
+CUT_OFF: Final = "cutting off the handling of an error"
+
+
+class Failed(Exception):
+    """The error of the work."""
+
+
+def terminate() -> None:
+    os.kill(os.getpid(), signal.SIGTERM)
+
+
+async def fail_in_the_grace_period(grant: Grant) -> NoReturn:
+    terminate()
+    await grant.wait_for_stop()
+    raise Failed
+
+
+async def run_in(block: AbstractAsyncContextManager[Any], work: Work) -> None:
+    async with block as grant:
+        await work(grant)
+
+
+@asynccontextmanager
+async def acquired(client: Client) -> AsyncIterator[Grant]:
+    lock = client.lock("/lock", grace_period=20)
+    held = await lock.acquire()
+    try:
+        yield held
+    finally:
+        await lock.release(held)
+
+
+async def run_under_lock(client: Client, work: Work = fail_in_the_grace_period) -> None:
+    await run_in(client.lock("/lock", grace_period=20), work)
+
+
+async def run_under_lock_all(client: Client, work: Work) -> None:
+    async with client.lock_all("/a", "/b", grace_period=20) as (held, _):
+        await work(held)
+
+
+WAYS: Final[dict[str, Callable[[Client, Work], Awaitable[object]]]] = {
+    "lock": run_under_lock,
+    "lock_all": run_under_lock_all,
+    "acquire": lambda client, work: run_in(acquired(client), work),
+    "take": lambda client, work: run_in(client.queue("/jobs").take(), work),
+    "once_per": lambda client, work: run_in(client.once_per("/report", 60), work),
+    "election.run": lambda client, work: client.election("/leader").run(work),
+}
+
+
+@asynccontextmanager
+async def worker() -> AsyncIterator[Client]:
+    """Run a block under `stop_on_signals`. The queue `/jobs` has one item."""
+    async with client_of(InlineServer()) as client:
+        await client.queue("/jobs").put(b"")
+        async with stop_on_signals(client):
+            yield client
+
+
+@pytest.mark.parametrize("way", WAYS)
+@on_both_backends
+async def test_error_passes_the_release_and_a_finally_clause(way: str) -> None:
+    with pytest.raises(Failed):  # noqa: PT012
+        async with worker() as client:
+            try:
+                await WAYS[way](client, fail_in_the_grace_period)
+            finally:
+                await anyio.sleep(ERROR_TIME / 2)
+
+
+@on_both_backends
+async def test_error_just_before_the_signal_passes_a_finally_clause() -> None:
+    with pytest.raises(Failed):  # noqa: PT012
+        async with worker() as client:
+            try:
+                async with client.lock("/lock"):
+                    raise Failed
+            finally:
+                terminate()
+                await anyio.sleep(ERROR_TIME / 2)
+
+
+@on_both_backends
+async def test_error_of_an_item_that_was_given_back_is_raised() -> None:
+    with pytest.raises(Failed):  # noqa: PT012
+        async with worker() as client, client.queue("/jobs").take() as item:
+            terminate()
+            await item.wait_for_stop()
+            item.release()
+            raise Failed
+
+
+@pytest.mark.parametrize("has_lock", [True, False])
+@on_both_backends
+async def test_error_outlasts_the_wait_for_a_background_job(*, has_lock: bool) -> None:
+    async def long_job(_: Item[bytes]) -> None:
+        await anyio.sleep(5 * ERROR_TIME)
+
+    with pytest.raises(Failed):  # noqa: PT012
+        async with worker() as client, client.queue("/jobs").running(long_job):
+            await anyio.sleep(1)
+            if has_lock:
+                await run_under_lock(client)
+            terminate()
+            raise Failed
+
+
+@on_both_backends
+async def test_program_that_handles_the_error_is_stopped_without_a_message(caplog: pytest.LogCaptureFixture) -> None:
+    is_handled = False
+    with anyio.fail_after(ERROR_TIME + 0.1):
+        async with worker() as client:
+            try:
+                await run_under_lock(client)
+            except Failed:
+                await anyio.sleep(ERROR_TIME / 2)
+                is_handled = True
+            await anyio.sleep_forever()
+
+    assert is_handled
+    assert caplog.messages == []
+
+
+@on_both_backends
+async def test_error_is_logged_if_its_handling_is_cut_off(caplog: pytest.LogCaptureFixture) -> None:
+    async with worker() as client:
+        try:
+            try:
+                await run_under_lock(client)
+            finally:
+                await anyio.sleep_forever()
+        finally:
+            await anyio.sleep_forever()  # a second interruption replaces the first
+
+    assert CUT_OFF in caplog.text
+    assert "in fail_in_the_grace_period" in caplog.text
+
+
+@on_both_backends
+async def test_second_ctrl_c_ends_the_wait_for_an_error() -> None:
+    with anyio.fail_after(ERROR_TIME / 2):
+        async with worker() as client:
+            with suppress(Failed):
+                await run_under_lock(client)
+            await anyio.sleep(0.1)
+            os.kill(os.getpid(), signal.SIGINT)
+            await anyio.sleep_forever()
+
+
+@on_both_backends
+async def test_stop_is_not_delayed_by_an_old_error_or_by_a_failed_job(caplog: pytest.LogCaptureFixture) -> None:
+    async with client_of(InlineServer()) as client:
+        await client.queue("/jobs").put(b"")
+        with suppress(Failed):
+            async with client.lock("/lock"):
+                raise Failed
+        await anyio.sleep(ERROR_TIME + 0.1)
+
+        with anyio.fail_after(0.1):
+            async with stop_on_signals(client):
+                await client.queue("/jobs").run(fail_in_the_grace_period)
+
+    assert "attempt 1 has failed" in caplog.text
+
+
+@on_both_backends
+async def test_stop_in_an_unrelated_except_clause_logs_nothing(caplog: pytest.LogCaptureFixture) -> None:
+    async with worker():
+        try:
+            raise Failed
+        except Failed:
+            terminate()
+            await anyio.sleep_forever()
+
+    assert caplog.messages == []
+
+
+@on_asyncio
+async def test_stop_by_release_replaces_the_error_of_inner_work_on_asyncio() -> None:
+    """This is a documented limit."""
+    async with client_of(InlineServer()) as client:
+        await client.queue("/jobs").put(b"")
+
+        async with client.lock("/consumer") as held, client.queue("/jobs").take() as item:
+            held.release()
+            await item.wait_for_stop()
+            raise Failed
+
+
+@pytest.mark.parametrize("moment", ["waiting", "cut off", "complete"])
+@on_both_backends
+async def test_flag_in_the_last_line_of_the_block_shows_whether_a_migration_is_complete(moment: str) -> None:
+    async def terminate_soon() -> None:
+        await anyio.sleep(1)
+        terminate()
+
+    server, is_migrated = InlineServer(), False
+    async with client_of(server) as other, client_of(server) as client, anyio.create_task_group() as tasks:
+        if moment == "waiting":
+            await other.lock("/schema").acquire()
+        tasks.start_soon(terminate_soon)
+
+        async with stop_on_signals(client), client.lock("/schema", grace_period=20):
+            await anyio.sleep(60 if moment == "cut off" else 10)
+            is_migrated = True
+
+    assert is_migrated == (moment == "complete")
+
+
+# Threads.
+
+
+@pytest.fixture
+def client(coord_address: str) -> Iterator[sync.Client]:
+    with sync.connect(coord_address) as client:
+        client.queue("/jobs").put(b"")
+        yield client
+
+
+@contextmanager
+def acquired_by_thread(client: sync.Client, release: str) -> Iterator[sync.Held]:
+    lock = client.lock("/lock", grace_period=20)
+    held = lock.acquire()
+    try:
+        yield held
+    finally:
+        if release == "lock":
+            lock.release(held)
+        else:
+            held.release()
+
+
+BLOCKS: Final[dict[str, Callable[[sync.Client], AbstractContextManager[Any]]]] = {
+    "lock": lambda client: client.lock("/lock", grace_period=20),
+    "take": lambda client: client.queue("/jobs").take(),
+    "lock.release": lambda client: acquired_by_thread(client, "lock"),
+    "held.release": lambda client: acquired_by_thread(client, "held"),
+}
+
+
+@pytest.mark.e2e
+@pytest.mark.parametrize("error", [Failed, SystemExit])
+@pytest.mark.parametrize("block", BLOCKS)
+def test_error_or_exit_code_of_the_main_thread_is_raised(
+    client: sync.Client, block: str, error: type[BaseException]
+) -> None:
+    with pytest.raises(error, match="3"), sync.stop_on_signals(client):  # noqa: PT012
+        try:
+            with BLOCKS[block](client) as grant:
+                terminate()
+                grant.wait_for_stop()
+                raise error(3)
+        finally:
+            time.sleep(0.05)
+
+
+@pytest.mark.e2e
+def test_exit_code_of_a_leaders_thread_is_a_failure(client: sync.Client) -> None:
+    def lead(leadership: sync.Leadership) -> None:
+        terminate()
+        leadership.wait_for_stop()
+        sys.exit(3)
+
+    with pytest.raises(RuntimeError, match=r"SystemExit\(3\)"), sync.stop_on_signals(client):
+        client.election("/leader").run(lead)
+
+
+@pytest.mark.e2e
+def test_error_of_a_leader_is_logged_if_ctrl_c_has_interrupted_its_caller(
+    client: sync.Client, caplog: pytest.LogCaptureFixture
+) -> None:
+    def lead(leadership: sync.Leadership) -> None:
+        os.kill(os.getpid(), signal.SIGINT)
+        leadership.wait_for_stop()
+        raise Failed
+
+    with pytest.raises(KeyboardInterrupt):
+        client.election("/leader").run(lead)
+
+    assert "in lead" in caplog.text
+
+
+@pytest.mark.e2e
+@pytest.mark.ci
+def test_error_of_the_main_thread_is_logged_if_its_handling_is_cut_off(
+    client: sync.Client, caplog: pytest.LogCaptureFixture
+) -> None:
+    with sync.stop_on_signals(client):
+        try:
+            with client.lock("/lock", grace_period=20):
+                terminate()
+                raise Failed
+        finally:
+            time.sleep(WAIT_TIMEOUT)
+
+    assert CUT_OFF in caplog.text
