@@ -1,9 +1,11 @@
 """Programs for `test_sync_patched`. Each runs in its own process, which gevent has patched, and gets `host:port`."""
 
+import logging
 import shutil
 import sys
 import threading
 import time
+import weakref
 from contextlib import suppress
 
 from coord_client.renewal import Tls
@@ -22,6 +24,7 @@ def serves_django(server: str) -> None:
     _lets_other_greenlets_run(server)
     _holds_nothing_after_a_timeout(server)
     _shares_one_client(server)
+    _cleans_up_in_the_jobs_greenlet(server)
 
 
 def _query() -> None:
@@ -104,6 +107,31 @@ def _shares_one_client(server: str) -> None:
 
     assert {request.get() for request in requests} == {get_client()}
     assert runs == 2
+
+
+def _cleans_up_in_the_jobs_greenlet(server: str) -> None:
+    """Logging handlers, finalizers and generators may use the application's sockets, and so need its native thread."""
+    threads: list[int] = []
+
+    def record_thread(*_: object) -> bytes:
+        threads.append(threading.get_native_id())
+        return b""
+
+    def job(item: Item[bytes]) -> None:
+        resource = threading.Event()
+        weakref.finalize(resource, record_thread)
+        raise ZeroDivisionError
+
+    handler = logging.Handler(logging.ERROR)
+    handler.emit = record_thread  # type: ignore[method-assign, assignment]
+    logging.getLogger("coord_client").addHandler(handler)
+    with connect(server) as client:
+        jobs = client.queue("/failing", max_attempts=1)
+        jobs.put_all(record_thread() for _ in range(1))
+        with jobs.running(job):
+            wait_until(lambda: len(threads) == 3, timeout=10)
+
+    assert set(threads) == {threading.get_native_id()}
 
 
 def exits_during_a_job(server: str) -> None:
