@@ -3,10 +3,12 @@
 import ast
 import importlib
 import inspect
+import pydoc
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
 from queue import SimpleQueue
+from unittest import mock
 
 import pytest
 
@@ -118,3 +120,24 @@ def test_each_object_names_its_subject_and_lists_its_attributes(coord_address: s
 def test_helpers_name_their_subject_and_no_secret(tmp_path: Path) -> None:
     assert repr(Renewable("the password", lambda: PASSWORD)) == "<renewable: the password>"
     assert str(tmp_path) in repr(FileFence(tmp_path / "token"))
+
+
+def test_module_for_threads_lists_the_names_of_its_stub() -> None:
+    assignments = [statement for statement in ast.parse(PATH.read_text()).body if isinstance(statement, ast.Assign)]
+    [declared] = [each.value for each in assignments if ast.unparse(each.targets[0]) == "__all__"]
+
+    assert dir(sync) == sorted(ast.literal_eval(declared))
+    assert "class Held" in pydoc.plain(pydoc.render_doc(sync))
+
+
+@pytest.mark.e2e
+def test_objects_for_threads_can_be_changed_like_the_async_objects(coord_address: str) -> None:
+    with sync.connect(coord_address) as holder, sync.connect(coord_address) as client, holder.lock("/lock"):
+        with mock.patch.object(client, "get", side_effect=sync.ConnectionLost), pytest.raises(sync.ConnectionLost):
+            client.get("/lock")
+        assert client.get("/lock").stat.num_children == 1
+
+        lock = client.lock("/lock", timeout=WAIT_TIMEOUT)
+        with mock.patch.object(lock, "timeout", 0), pytest.raises(sync.WaitTimeout, match="within 0 s"):
+            lock.acquire()
+        assert lock.timeout == WAIT_TIMEOUT
