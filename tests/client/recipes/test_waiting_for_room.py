@@ -1,7 +1,7 @@
 """Work without a timeout waits while a quota or the disks are full."""
 
 import signal
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from math import inf
 from typing import Any, Final
 
@@ -25,7 +25,7 @@ async def run_periods(client: Client, work: Work, timeout: float | None = None) 
             await work(run)
 
 
-WORKERS: Final[dict[str, Callable[[Client, Work], Awaitable[object]]]] = {
+WORKERS: Final[dict[str, Callable[[Client, Work], Coroutine[Any, Any, object]]]] = {
     "election": lambda client, work: client.election("/shop/leader").run(work),
     "election with an infinite timeout": lambda client, work: client.election("/shop/leader", timeout=inf).run(work),
     "partitions": lambda client, work: client.partitions("/shop/orders", [0]).run(work),
