@@ -107,3 +107,12 @@ def test_help_and_mistaken_targets_leave_no_marker(options: str) -> None:
     run(f"restore old --yes {options}")
 
     assert read_files() == before
+
+
+def test_restore_that_cannot_mark_its_directory_warns_against_a_start() -> None:
+    Path("file").touch()
+
+    result = CliRunner().invoke(main, "restore saved.snap --data file/data")
+
+    assert result.exit_code != 0
+    assert "do not start a server there" in result.stderr

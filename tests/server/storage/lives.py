@@ -19,7 +19,7 @@ from coord.core.replica.disk_requests import (
 )
 from coord.server.storage.snapshot_files import SNAPSHOTS_NAME
 from coord.server.storage.store import Store
-from tests.server.storage.building import append, entry_batch, open_store
+from tests.server.storage.building import ME, append, entry_batch
 from tests.server.storage.simulated import SimulatedFiles
 
 CLUSTER = 0xC0FFEE
@@ -56,7 +56,10 @@ def set_integrity(integrity: Integrity) -> Persist:
 
 
 def live_store(files: SimulatedFiles) -> Store:
-    return open_store(files, SEGMENT_BYTES)
+    """Open the store of a member of a cluster, which must need no repair."""
+    store = Store.open(files, ME, SEGMENT_BYTES, repairs=True)
+    assert not store.damage
+    return store
 
 
 def save(store: Store, at: LogId, pieces: Sequence[bytes]) -> SnapshotSaved:

@@ -14,7 +14,7 @@ from coord.server.storage.hash_chain import EMPTY_SUMMARY
 from coord.server.storage.snapshot_files import intact_head
 from coord.server.storage.snapshot_format import END, END_DATA, HEAD, PIECE_HEAD, STATE, encode_piece, name_of
 from coord.server.storage.store import Store
-from tests.server.storage.building import append
+from tests.server.storage.building import append, open_store
 from tests.server.storage.lives import (
     CLUSTER,
     ask,
@@ -69,7 +69,7 @@ def test_gap_between_older_snapshot_and_log_is_refused() -> None:
     files.content(snapshot_path(20))[100] ^= 1
 
     with pytest.raises(CorruptSnapshot, match=r"after index 20.*newest intact one is at index 5; damaged: 0*20.snap"):
-        live_store(files)
+        open_store(files)
 
 
 def test_missing_snapshots_are_reported() -> None:
@@ -78,7 +78,7 @@ def test_missing_snapshots_are_reported() -> None:
         files.remove(snapshot_path(index))
 
     with pytest.raises(CorruptSnapshot, match="there is none"):
-        live_store(files)
+        open_store(files)
 
 
 def test_snapshot_under_the_name_of_another_index_is_not_used() -> None:
@@ -141,7 +141,7 @@ def test_snapshots_without_identity_are_refused(is_damaged: bool) -> None:
         files.remove(name)
 
     with pytest.raises(CorruptIdentity, match="is missing, though there are snapshots"):
-        live_store(files)
+        open_store(files)
 
 
 def test_snapshot_of_newer_release_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:

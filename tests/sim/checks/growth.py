@@ -47,9 +47,8 @@ def surplus(server: Server, profile: Profile, kept: Sequence[LogId]) -> str:
     in_memory = sum(batch.size for batch in log.batches)
     if in_memory > profile.retained_log_bytes + bound:
         return f"member {server.member} keeps {in_memory} bytes of log in memory"
-    stored = Store.open(
-        VirtualFiles(server.image.durable_copy(), "/copy"), server.member, profile.hardware.segment_bytes
-    ).stored
+    copy = VirtualFiles(server.image.durable_copy(), "/copy")
+    stored = Store.open(copy, server.member, profile.hardware.segment_bytes, repairs=True).stored
     oldest = kept[0] if len(kept) > 1 else BEGINNING  # the whole log replaces a single snapshot that is damaged
     useless = sum(len(batch.data) for batch in stored.batches if batch.last <= oldest.index)
     if useless > profile.hardware.segment_bytes + bound:
