@@ -141,3 +141,15 @@ def test_objects_for_threads_can_be_changed_like_the_async_objects(coord_address
         with mock.patch.object(lock, "timeout", 0), pytest.raises(sync.WaitTimeout, match="within 0 s"):
             lock.acquire()
         assert lock.timeout == WAIT_TIMEOUT
+
+
+@pytest.mark.e2e
+def test_methods_of_a_part_can_be_replaced_for_threads(coord_address: str) -> None:
+    with sync.connect(coord_address) as client:
+        queue = client.queue("/jobs")
+
+        with mock.patch.object(client.leases, "list", return_value="replaced"):
+            assert str(client.leases.list()) == "replaced"
+        with mock.patch.object(queue.dead_letters, "size", return_value=7):
+            assert queue.dead_letters.size() == 7
+        assert queue.dead_letters.size() == 0

@@ -5,6 +5,7 @@ import signal
 import sys
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import (
     AbstractAsyncContextManager,
     AbstractContextManager,
@@ -203,6 +204,44 @@ async def test_stop_in_an_unrelated_except_clause_logs_nothing(caplog: pytest.Lo
     assert caplog.messages == []
 
 
+@pytest.mark.parametrize("way", [*WAYS, "running"])
+@on_both_backends
+async def test_work_in_an_unrelated_except_clause_stops_at_once(way: str, caplog: pytest.LogCaptureFixture) -> None:
+    async def stop(grant: Grant) -> None:
+        terminate()
+        await grant.wait_for_stop()
+
+    with anyio.fail_after(0.1):
+        async with worker() as client:
+            try:
+                raise Failed
+            except Failed:
+                if way == "running":
+                    async with client.queue("/jobs").running(stop):
+                        await anyio.sleep(0.01)
+                else:
+                    await WAYS[way](client, stop)
+                await anyio.sleep_forever()
+
+    assert caplog.messages == []
+
+
+async def test_exit_code_of_a_job_passes_a_finally_clause_on_trio() -> None:
+    """On asyncio, `SystemExit` ends the event loop at once."""
+
+    async def job(item: Item[bytes]) -> None:
+        terminate()
+        await item.wait_for_stop()
+        sys.exit(3)
+
+    with pytest.raises(SystemExit, match="3"):  # noqa: PT012
+        async with worker() as client:
+            try:
+                await client.queue("/jobs").run(job)
+            finally:
+                await anyio.sleep(0.05)
+
+
 @on_asyncio
 async def test_stop_by_release_replaces_the_error_of_inner_work_on_asyncio() -> None:
     """This is a documented limit."""
@@ -280,6 +319,27 @@ def test_error_or_exit_code_of_the_main_thread_is_raised(
                 raise error(3)
         finally:
             time.sleep(0.05)
+
+
+def fail_in_a_thread(grant: sync.Grant) -> NoReturn:
+    terminate()
+    grant.wait_for_stop()
+    raise Failed
+
+
+@pytest.mark.e2e
+def test_error_passes_the_join_of_a_thread_that_waits_for_work(client: sync.Client) -> None:
+    with pytest.raises(Failed), sync.stop_on_signals(client), ThreadPoolExecutor() as pool:  # noqa: PT012
+        pool.submit(client.queue("/empty").run, print)
+        client.election("/leader").run(fail_in_a_thread)
+
+
+@pytest.mark.e2e
+def test_main_thread_that_has_handled_an_error_and_waits_for_work_is_stopped(client: sync.Client) -> None:
+    with sync.stop_on_signals(client):
+        with suppress(Failed):
+            client.election("/leader").run(fail_in_a_thread)
+        client.queue("/empty").run(print)
 
 
 @pytest.mark.e2e

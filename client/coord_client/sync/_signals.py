@@ -76,7 +76,7 @@ def stop_on_signals(client: ClientFacade, *others: ClientFacade) -> Iterator[Non
                 if portal.is_usable:
                     portal.call(shutdown.close)  # the handlers must stay until the loop can no longer send a signal
     except SystemExit as error:
-        if interruption is _Interruption.NOT_REQUESTED or error.code is not None:
+        if not shutdown.is_ending or error.code is not None:
             raise  # the application's own exit
         if portal.is_usable:
             portal.call(report_interruption, error, current_blocks())  # the blocks around this one never see the error

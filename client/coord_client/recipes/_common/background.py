@@ -1,6 +1,5 @@
 """Run code outside the caller's task: the background tasks of recipes, and the loops of `run` and `running`."""
 
-import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial
@@ -9,7 +8,6 @@ from typing import TypeVar
 import anyio
 
 from coord_client._grants.grant import GrantKind
-from coord_client._grants.registry import is_failure
 from coord_client._grants.runner import Runner, keep_running
 from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.misuse import checked_scope
@@ -79,9 +77,10 @@ def in_background(
         client.session.start_soon(run, runner)
         try:
             yield
+        except BaseException as error:
+            client.session.grants.record_failure(error, runner.outer_grants)
+            raise
         finally:
-            if is_failure(sys.exception()):
-                client.session.grants.record_failure(runner.outer_grants)
             await runner.stop_and_wait()
 
     return checked_scope("running", scope())
