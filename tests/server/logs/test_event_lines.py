@@ -1,15 +1,19 @@
-"""The server's log names each session and lease that has lost its znodes against its will."""
+"""The server's log names each session and lease that has lost its znodes against its will, and members that differ."""
 
 import logging
 from pathlib import Path
 
 import pytest
 
+from coord.core.raft.types import MemberId
+from coord.core.replica.reporting.events import StatesDiffer
 from coord.core.state.sessions.leases import EndedLease, EndReason, Lease
-from coord.server.logs.event_lines import log_end
+from coord.server.configuration.settings import Settings
+from coord.server.logs.event_lines import EventLines, log_end
 from coord.server.logs.log_lines import MAX_SIMILAR, OneLine
 from coord.testing.local.cluster import running
 from coord_client import connect
+from tests.docs.reader import ROOT
 from tests.waiting import until
 
 
@@ -36,6 +40,15 @@ async def test_each_lost_holding_is_logged_once_also_after_a_restart(tmp_path: P
     assert [text.count(name) for name in names] == [1] * len(names)
     assert "/closed" not in text
     assert "/released" not in text
+
+
+def test_members_that_differ_are_named_in_an_error_that_the_guide_explains(caplog: pytest.LogCaptureFixture) -> None:
+    EventLines(Settings(), "data").write(StatesDiffer(7, [MemberId(1), MemberId(3)]))
+
+    (record,) = caplog.records
+    assert record.levelno == logging.ERROR
+    assert "members 1, 3 differs at index 7, and no majority agrees" in record.getMessage()
+    assert "`no majority agrees`" in (ROOT / "coord/docs/guides/troubleshooting.md").read_text()
 
 
 @pytest.mark.parametrize("how", [EndReason.EXPIRED, EndReason.REVOKED])
