@@ -9,6 +9,7 @@ import trio
 import coord
 from coord import SimulatedWorld
 from coord.admin import Admin
+from coord.admin.requests import child_pages
 from coord_client import Client, Create, Delete, Item, NoNode
 from coord_protocol.errors import ClientClosed, ConnectionLost, CoordError, LockLost, OperationTimeout
 from coord_protocol.policies import policy_path
@@ -246,6 +247,27 @@ async def test_long_list_of_children_is_read_without_a_quorum(monkeypatch: pytes
         reader = await world.connect(servers=[3], read_only=True)
 
         assert sorted(await reader.get_children("/a", in_pages=True)) == ["x", "y"]
+
+
+async def test_pages_skip_no_child_after_the_server_has_loaded_a_snapshot(
+    world: SimulatedWorld, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("coord.core.frontend.pages.MAX_PAGE_ITEMS", 2)
+    client = await world.connect()
+    await client.transaction(Create("/a"), *(Create(f"/a/{name}") for name in "uvwxyz"))
+    for _ in range(3):  # a simulated server takes a snapshot after each MiB of the log
+        await client.put("/filler", bytes(500_000))
+    await trio.sleep(1)
+    assert (await Admin(client).status()).snapshot.index
+    pages = child_pages(client, "/a")
+    names = await anext(pages)
+
+    world.kill(1)
+    world.start(1)
+    async for page in pages:
+        names += page
+
+    assert set(names) == set("uvwxyz")
 
 
 @pytest.mark.ci

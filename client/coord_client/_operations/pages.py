@@ -28,8 +28,8 @@ from coord_protocol.requests import GetChildren2Response, GetChildrenRequest, Op
 class ChildPages:
     """An iterator over the names of a znode's children, one list for each page.
 
-    A page has at most 1,000 names, and the newest children come first. A child may be listed again after deletions of
-    other children. A ZooKeeper sends the whole list as one page. The iteration raises `NoNode`.
+    A page has at most 1,000 names. A child may be listed again after deletions of other children, and after a
+    reconnect. A ZooKeeper sends the whole list as one page. The iteration raises `NoNode`.
     """
 
     def __init__(self, session: Session, server_path: str) -> None:
@@ -37,6 +37,8 @@ class ChildPages:
         self._server_path = server_path
         self._before: int | None = 0
         """Cursor of the next page; None after the last page."""
+        self._connection_number = 0
+        """Value of `Session.connections` when the first page was requested."""
 
     def __aiter__(self) -> Self:
         return self
@@ -54,10 +56,15 @@ class ChildPages:
             self._before = None
             return GetChildren2Response.decode(answer.frame, ANSWER_OFFSET).children
 
+        is_first_page = self._before == 0
+        if is_first_page:
+            self._connection_number = session.connections
         body = ChildrenPageRequest(server_path, self._before).encode()
         answer = await session.call_extension(Request(OpCode.CHILDREN_PAGE, body, server_path, is_repeatable=True))
         page = ChildrenPage.decode(answer.frame, ANSWER_OFFSET)
-        self._before = page.older or None
+        # Another server, or a restarted one, may have the children in another order, so the listing begins again.
+        is_cursor_valid = is_first_page or session.connections == self._connection_number
+        self._before = (page.older or None) if is_cursor_valid else 0
         return page.names
 
     async def read_all(self) -> list[str]:

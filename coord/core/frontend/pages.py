@@ -4,6 +4,8 @@ The server keeps no state between two pages. Sessions and leases are listed by i
 the client has. Paths are listed from the newest to the oldest, and a request names a position, counted from the oldest
 path. New paths come last and deletions only lower positions, so a path that exists during the whole listing is never
 skipped. A path may be listed twice. A delete in a multi that fails counts as a deletion and a new path.
+
+A position among children is valid only on one connection, because loading a snapshot changes the order of the children.
 """
 
 from collections.abc import Iterator, Mapping

@@ -115,6 +115,8 @@ class Znode(msgspec.Struct, frozen=True, gc=False):
 
     This dict is changed in place. All `Znode` values of one path share it, so it may hold children that were created
     later than this value. Use `child_count` for the number of children at the time of this value.
+
+    The order differs between members: new children come last, but loading a snapshot reverses the order.
     """
 
     child_count: int
