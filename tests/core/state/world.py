@@ -8,8 +8,8 @@ from coord.core.raft.types import EntryBatch, Index, MemberId, Term
 from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
 from coord.core.state.log.origins import Origin
-from coord.core.state.machine import Machine
-from coord.core.state.outcomes import Outcome
+from coord.core.state.machine import Machine, OnOutcome
+from coord.core.state.outcomes import Outcome, ignore_outcome
 from coord.core.state.sessions.leases import Lease
 from coord.core.state.snapshots import Loader, freeze
 from coord.core.state.znodes.acl import Acl
@@ -32,6 +32,9 @@ SEQUENTIAL_TTL: Final = CreateMode.PERSISTENT_SEQUENTIAL_WITH_TTL
 
 AclList = Sequence[tuple[int, str, str]]
 ANYONE: Final[AclList] = ((Permission.ALL, "world", "anyone"),)
+
+PIECE_ROWS: Final = 3
+"""Number of leases or znodes in a piece of a snapshot."""
 
 HERE: Final = Origin(MemberId(1), 1)
 Event = tuple[int, EventType, str]
@@ -58,23 +61,25 @@ class MachineWorld:
         check_invariants(self.machine)
         return outcomes
 
-    def steps(self, *encoded: bytes) -> Iterator[None]:
+    def steps(self, *encoded: bytes, on_outcome: OnOutcome = ignore_outcome) -> Iterator[None]:
         """Apply these commands as one entry batch, with its pauses. The invariants are not checked."""
-        return self.machine.steps(self._next_batch(encoded), HERE, lambda zxid, outcome: None)
+        return self.machine.steps(self._next_batch(encoded), HERE, on_outcome)
 
     def _next_batch(self, encoded: Sequence[bytes]) -> EntryBatch:
         blocks = [commands.block(*HERE, self._next_seq, encoded)] if encoded else []
         self._next_seq += len(encoded)
         return batch_of(self.machine.applied_index + 1, max(1, len(encoded)), self.clock_ms, self.time_ms, blocks)
 
-    def restart_from_snapshot(self) -> None:
-        """Replace the machine by one that has loaded a snapshot of it."""
+    def restart_from_snapshot(self) -> list[bytes]:
+        """Replace the machine by one that has loaded a snapshot of it. Return the pieces of the snapshot."""
         frozen, loader = freeze(self.machine), Loader()
-        while (piece := frozen.next_piece(3, 1 << 20)) is not None:
+        pieces = list(iter(lambda: frozen.next_piece(PIECE_ROWS, 1 << 20), None))
+        for piece in pieces:
             loader.add(piece)
         self.machine = Machine(self.watches)
         self.machine.adopt(loader.finish())
         check_invariants(self.machine)
+        return pieces
 
     def do(self, command: bytes) -> Outcome:
         return self.apply(command)[0]

@@ -1,6 +1,6 @@
 """Lists the items of a queue's directory in pages (`coord_protocol.queues.ListItemsRequest`)."""
 
-from itertools import islice
+from operator import attrgetter
 from typing import Final
 
 from coord.core.frontend import pages
@@ -24,6 +24,9 @@ from coord_protocol.queues import (
 
 _WORK_OF_AN_ITEM: Final = 4
 """Work for one item apart from its ACLs, in the unit of `MAX_PAGE_ITEMS`."""
+
+_MAX_SEARCHED_CHILDREN: Final = 32
+"""An item with more children is listed without its holder. The server itself creates at most two children."""
 
 
 def list_items(machine: Machine, caller: Caller, request: ListItemsRequest) -> ListItemsResponse:
@@ -87,15 +90,19 @@ class _ItemReader:
         if (error := znodes.get(f"{path}/{ERROR}")) is not None:
             info.error = self._read_text(error, info)
 
-        # Only an error can be older than the claim. Clients may have added any number of other children.
-        for child_path in islice(item.children or (), 2):
-            child = znodes[child_path]
-            if child.owner:  # this child is the claim
-                info.holder = self._read_text(child, info)
-                info.held_ms = max(0, time_ms - child.ctime_ms)
-                break
+        if (claim := self._find_claim(item)) is not None:
+            info.holder = self._read_text(claim, info)
+            info.held_ms = max(0, time_ms - claim.ctime_ms)
         self._characters += len(info.data) + len(info.error) + len(info.holder)
         return info
+
+    def _find_claim(self, item: Znode) -> Znode | None:
+        """Return the oldest ephemeral child of an item. Clients may have added other children after the claim."""
+        if item.child_count > _MAX_SEARCHED_CHILDREN:
+            return None
+        znodes = self._machine.znodes
+        children = [znodes[path] for path in sorted(item.children or ())]  # their order differs between members
+        return min((child for child in children if child.owner), key=attrgetter("czxid"), default=None)
 
     def _read_text(self, child: Znode, info: ItemInfo) -> str:
         """Return the data of a claim or an error. Any client may have written to these znodes."""
