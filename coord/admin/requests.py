@@ -68,7 +68,7 @@ async def read_ttl_ms(client: Client, path: str) -> int | None:
 
 
 def child_pages(client: Client, path: str) -> ChildPages:
-    """Return an iterator over the pages of a znode's children, for a caller that needs only the newest children."""
+    """Return an iterator over the pages of a znode's children, for a caller that needs only some of the children."""
     return ChildPages(client.session, client.session.chroot.to_server(path))
 
 

@@ -35,7 +35,7 @@ from coord_protocol.paths import join
 
 MAX_LOCK_CHANGES: Final = 2000  # two for each holder
 MAX_ITEMS: Final = 100  # queue items in each state
-MAX_NAMES: Final = 10_000  # per directory; the newest are read
+MAX_NAMES: Final = 10_000  # per directory
 MAX_LISTED_BYTES: Final = 4096  # a longer value is read only for the selected znode
 MAX_VERSIONS: Final = 50
 MAX_SHOWN_BYTES: Final = 16 * 1024  # per version
