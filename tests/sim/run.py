@@ -30,7 +30,7 @@ from coord.core.frontend.turn.command_queue import CommandQueue
 from coord.core.raft.types import Integrity, MemberId
 from coord.core.state.log.commands import CannotApply
 from coord.core.state.sessions.leases import EndReason
-from coord.core.state.znodes.znode import CONTAINER_EXPIRY, Znode
+from coord.core.state.znodes.znode import Znode
 from coord.testing.sim.hosts import Host
 from coord.testing.sim.profile import LEASE_DRIFT
 from coord.testing.sim.servers.server import Server
@@ -635,7 +635,7 @@ class Simulation:
 
 def _stays(znode: Znode) -> bool:
     """Return whether a container or a znode with a TTL stays. A container is deleted only after it had a child."""
-    return bool(znode.children) or (znode.expiry == CONTAINER_EXPIRY and not znode.creates)
+    return bool(znode.children) or znode.is_unused_container
 
 
 def _longest_lease(server: Server) -> float:

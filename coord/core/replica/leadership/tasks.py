@@ -113,8 +113,9 @@ class ZnodeExpiry:
         self._unchecked = remaining - len(paths)
         self._check_at = now + (TURN_INTERVAL if self._unchecked else self._interval)
 
+        # Unused containers are spared here, because a change of `is_expired` would change the result of existing logs.
         znodes = self._machine.znodes
-        expired = [path for path in paths if znodes[path].is_expired(clock_ms)]
+        expired = [path for path in paths if znodes[path].is_expired(clock_ms) and not znodes[path].is_unused_container]
         return commands.encode(bodies.Prune(tuple(expired))) if expired else None
 
 

@@ -164,6 +164,12 @@ class Znode(msgspec.Struct, frozen=True, gc=False):
         """The znode's TTL; 0 for other kinds of znodes."""
         return max(0, self.expiry)
 
+    @property
+    def is_unused_container(self) -> bool:
+        """Whether this is a container whose children have not changed since its creation. An import or a restore may
+        still have raised its `creates`."""
+        return self.expiry == CONTAINER_EXPIRY and self.pzxid == self.czxid
+
     def remaining_ms(self, clock_ms: int) -> int:
         """Return the time until the TTL has passed: 0 if it has passed, and -1 if the znode has children or no TTL."""
         if not self.ttl_ms or self.child_count:
@@ -174,7 +180,7 @@ class Znode(msgspec.Struct, frozen=True, gc=False):
     def is_expired(self, clock_ms: int) -> bool:
         """Return whether the cluster should delete this znode when the lease clock is at `clock_ms` (see `Expiry`).
 
-        A container that has never had a child does not expire.
+        A container does not expire while its `creates` is 0. The leader also spares each `is_unused_container`.
         """
         if self.expiry == NO_EXPIRY or self.child_count:
             return False
