@@ -12,9 +12,9 @@ from coord.backup.bootstrap import NewMember, bootstrap_member, load
 from coord.backup.errors import BootstrapError
 from coord.backup.survivors import Survivor
 from coord.core.raft.stored import Stored
-from coord.core.raft.types import LogId, MemberId
+from coord.core.raft.types import Index, LogId, MemberId, Term
 from coord.core.state.machine import Machine
-from coord.core.state.restore import INDEX_JUMP, RestoredCluster, restored_at
+from coord.core.state.restore import INDEX_JUMP, RestoredCluster, restore_cluster, restored_at
 from coord.core.state.snapshots import Loader
 from coord.core.state.znodes.watches import Watches
 from coord.core.state.znodes.znode import NEAR_OVERFLOW
@@ -189,6 +189,34 @@ def test_sequence_numbers_double_and_warn_before_overflow(backup: Path, tmp_path
         restored = bootstrap_member(machine, saved, new_member(), RealFiles(str(tmp_path / str(creates))))
         assert abs(machine.znodes["/q"].creates - expected) <= 1
         assert restored.near_overflow == (["/q"] if creates >= NEAR_OVERFLOW else [])
+
+
+def restore_again(machine: Machine) -> RestoredCluster:
+    """Turn the state into that of a new cluster, without files."""
+    end = LogId(Index(machine.applied_index), Term(1))
+    return restore_cluster(machine, end, bytes(16), new_member().configuration, BOOTSTRAP_MS, is_final=False)
+
+
+def test_repeated_restores_do_not_double_the_numbers_that_they_have_skipped(backup: Path) -> None:
+    machine = load(Backup(backup))
+
+    for _ in range(40):
+        assert restore_again(machine).near_overflow == []
+
+    assert machine.znodes["/q"].creates == 40_000_030
+
+
+def test_each_restore_skips_as_many_numbers_as_a_parent_has_used(backup: Path) -> None:
+    """The parent has missed the first restores, so its counter lacks the numbers that they have skipped."""
+    machine = load(Backup(backup))
+    for _ in range(5):
+        restore_again(machine)
+    machine.znodes["/q"] = replace(machine.znodes["/q"], czxid=machine.applied_index, creates=3_000_000)
+
+    for _ in range(2):
+        before = machine.znodes["/q"].creates
+        restore_again(machine)
+        assert machine.znodes["/q"].creates >= before + 3_000_000
 
 
 def test_restore_refuses_non_empty_directory(backup: Path, tmp_path: Path) -> None:

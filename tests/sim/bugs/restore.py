@@ -28,7 +28,7 @@ def new_cluster_numbers_on_from_what_was_saved(patch: pytest.MonkeyPatch) -> Non
 @bug(scenarios.LOST_CLUSTER, "numbers continue above all earlier ones", is_slow=True)
 def new_cluster_gives_sequence_numbers_again(patch: pytest.MonkeyPatch) -> None:
     """Sequential znodes of the new cluster get names that clients of the old one have seen."""
-    patch.setattr(restore, "raised_sequence", lambda creates: creates)
+    patch.setattr(restore, "raised_sequence", lambda creates, skipped: creates)
 
 
 @bug(scenarios.LOST_CLUSTER, "all members of a new cluster start with the same state")

@@ -36,6 +36,9 @@ NEAR_OVERFLOW: Final = MAX_INT32 // 2
 """Half of the range of a Java int. When a znode reaches this version or sequence number, an alert
 (`CounterNearOverflow`) warns the operator."""
 
+SEQUENCE_JUMP: Final = 1_000_000
+"""Minimum number of sequence numbers that a restore skips for the children of each znode."""
+
 Expiry = NewType("Expiry", int)
 """The rule by which the cluster deletes a znode that has no children: a TTL in ms, or one of the three constants below.
 
