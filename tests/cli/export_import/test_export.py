@@ -1,6 +1,5 @@
 """`coord export` and `coord import`, with coord and with ZooKeeper servers."""
 
-import json
 from pathlib import Path
 from typing import Any, Final
 
@@ -12,22 +11,12 @@ from coord.cli.export_import.document import parse_document
 from coord.core.state.znodes.acl import digest_of
 from coord_client import ACL, OPEN_ACL_UNSAFE
 from coord_client.sync import Client, connect
-from tests.cli.commands import Ended, Shell
+from tests.cli.commands import Shell
+from tests.cli.export_import.loading import ANN, file_of, load
 
 pytestmark = pytest.mark.e2e
 
-ANN: Final = "digest:ann:a"
 ONLY_ANN: Final = (ACL(31, "digest", digest_of(b"ann:a")),)
-
-
-def file_of(znodes: dict[str, Any]) -> bytes:
-    """Return a file for /app. A znode may be given by its data alone."""
-    whole = {path: {"data": each} if isinstance(each, str) else each for path, each in znodes.items()}
-    return json.dumps({"path": "/app", "znodes": {"/": {"data": ""}} | whole}).encode()
-
-
-def load(shell: Shell, znodes: dict[str, Any], *options: str) -> Ended:
-    return shell.ask("import", "-", *options, stdin=file_of(znodes), COORD_AUTH=ANN)
 
 
 @pytest.mark.ci

@@ -1,0 +1,18 @@
+"""Build a file for `coord import`, and import it."""
+
+import json
+from typing import Any, Final
+
+from tests.cli.commands import Ended, Shell
+
+ANN: Final = "digest:ann:a"
+
+
+def file_of(znodes: dict[str, Any]) -> bytes:
+    """Return a file for /app. A znode may be given by its data alone."""
+    whole = {path: {"data": each} if isinstance(each, str) else each for path, each in znodes.items()}
+    return json.dumps({"path": "/app", "znodes": {"/": {"data": ""}} | whole}).encode()
+
+
+def load(shell: Shell, znodes: dict[str, Any], *options: str) -> Ended:
+    return shell.ask("import", "-", *options, stdin=file_of(znodes), COORD_AUTH=ANN)
