@@ -18,7 +18,7 @@ from typing import Any, Final, NoReturn
 import anyio
 import pytest
 
-from coord_client import Client, Grant, Item, stop_on_signals, sync
+from coord_client import Client, ConnectionLost, Grant, Item, stop_on_signals, sync
 from coord_client._signals import ERROR_TIME
 from tests.client.backends import on_asyncio, on_both_backends
 from tests.client.inline_server import InlineServer
@@ -190,6 +190,22 @@ async def test_stop_is_not_delayed_by_an_old_error_or_by_a_failed_job(caplog: py
                 await client.queue("/jobs").run(fail_in_the_grace_period)
 
     assert "attempt 1 has failed" in caplog.text
+
+
+@pytest.mark.parametrize("error", [Failed(), ConnectionLost("lost")], ids=["running", "run after a loss"])
+@on_both_backends
+async def test_stop_is_not_delayed_by_an_error_that_a_leaders_loop_has_logged(error: Exception) -> None:
+    async def lead(grant: Grant) -> None:
+        terminate()
+        await grant.wait_for_stop()
+        raise error
+
+    with anyio.fail_after(ERROR_TIME / 2):
+        async with worker() as client:
+            if isinstance(error, ConnectionLost):
+                await client.election("/leader").run(lead)
+            async with client.election("/leader").running(lead):
+                await anyio.sleep_forever()
 
 
 @on_both_backends

@@ -12,6 +12,10 @@ class Parameter(NamedTuple):
     position: int
     name: str
 
+    def get(self, arguments: tuple[Any, ...], options: dict[str, Any]) -> Any:
+        """Return this parameter's value in a call, or None if it has none."""
+        return arguments[self.position] if self.position < len(arguments) else options.get(self.name)
+
     def convert(
         self, function: Callable[[Any], Any], arguments: tuple[Any, ...], options: dict[str, Any]
     ) -> tuple[tuple[Any, ...], dict[str, Any]]:
@@ -40,9 +44,7 @@ def find_iterable_parameters(function: Callable[..., Any]) -> list[Parameter]:
     ]
 
 
-def read_iterable(given: Any) -> Any:
-    """Read a generator or a lazy query in the caller's thread, because it may block. Other values stay as they are."""
+def is_lazy(given: object) -> bool:
+    """Return whether reading `given` may block, as with a generator or a database query."""
     is_in_memory = isinstance(given, list | tuple | str | bytes | bytearray | memoryview | Mapping)
-    if is_in_memory or not isinstance(given, Iterable):
-        return given
-    return list(given)
+    return isinstance(given, Iterable) and not is_in_memory

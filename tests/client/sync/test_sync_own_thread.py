@@ -1,5 +1,6 @@
 """The application's code that may block runs in its own thread, and not in the one that renews the session."""
 
+import asyncio
 import gc
 import logging
 import threading
@@ -12,7 +13,9 @@ from typing import Any, Final
 
 import pytest
 
-from coord_client import OPEN_ACL_UNSAFE, ClientClosed, LockLost, OperationTimeout
+import coord_client
+from coord.admin import Admin
+from coord_client import OPEN_ACL_UNSAFE, ClientClosed, LockLost, OperationTimeout, SessionExpired
 from coord_client.sync import Client, Grant, connect
 from coord_client.sync._portal import Call
 from tests.waiting import WAIT_TIMEOUT, wait_until
@@ -166,6 +169,26 @@ def test_iterable_is_read_in_the_thread_of_its_caller(client: Client, name: str)
     CALLS[name](client, lambda values: LazyQuery(values, threads))
 
     assert threads == [threading.get_ident()]
+
+
+@pytest.mark.ci
+def test_holder_does_not_write_if_its_session_ends_during_an_iterable(client: Client, coord_address: str) -> None:
+    async def revoke_session() -> None:
+        async with coord_client.connect(coord_address) as operator:
+            await Admin(operator).revoke_lease(session_id)
+
+    def slow_values() -> Iterator[bytes]:
+        asyncio.run(revoke_session())
+        wait_until(lambda: client.session_id not in (0, session_id))
+        yield b"late"
+
+    client.lock("/lock").acquire()
+    session_id = client.session_id
+
+    with pytest.raises(SessionExpired):
+        client.queue("/late").put_all(slow_values())
+
+    assert client.exists("/late") is None
 
 
 def test_connect_reads_its_iterables_in_the_thread_of_its_caller(coord_address: str) -> None:
