@@ -204,6 +204,20 @@ def test_check_fails_like_a_start(case: str, setup: Setup) -> None:
     assert checked.returncode == started.returncode != 0
 
 
+def test_start_checks_the_settings_before_it_repairs(setup: Setup, tmp_path: Path) -> None:
+    """A single server's operator may try --members, which the message about the damage mentions."""
+    with serving(setup.command, setup.address, tmp_path), connect(setup.address) as client:
+        client.create("/served")
+    setup.write("identity.json", b"?")
+    before = {path: path.read_bytes() for path in setup.data.glob("*.*")}
+    setup.as_member()
+
+    started = setup.run()
+
+    assert "has the data of a single server" in started.stderr
+    assert {path: path.read_bytes() for path in setup.data.glob("*.*")} == before
+
+
 def expiring_certificate(setup: Setup) -> None:
     cert_files = Authority(setup.root).issue("127.0.0.1", days=5)
     cert_files.key.chmod(0o644)

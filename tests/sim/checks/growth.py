@@ -48,7 +48,9 @@ def surplus(server: Server, profile: Profile, kept: Sequence[LogId]) -> str:
     if in_memory > profile.retained_log_bytes + bound:
         return f"member {server.member} keeps {in_memory} bytes of log in memory"
     copy = VirtualFiles(server.image.durable_copy(), "/copy")
-    stored = Store.open(copy, server.member, profile.hardware.segment_bytes, repairs=True).stored
+    store = Store.open(copy, server.member, profile.hardware.segment_bytes, repairs=True)
+    assert not store.damage
+    stored = store.stored
     oldest = kept[0] if len(kept) > 1 else BEGINNING  # the whole log replaces a single snapshot that is damaged
     useless = sum(len(batch.data) for batch in stored.batches if batch.last <= oldest.index)
     if useless > profile.hardware.segment_bytes + bound:

@@ -173,7 +173,7 @@ class Directory:
     """None before the first read."""
 
     names: Sequence[str] = ()
-    """Sorted names of the children; only the newest if there are very many."""
+    """Sorted names of the children; only some if there are very many."""
 
     entries: Mapping[str, Entry] = field(default_factory=dict)
     """The children around the selected one, by name."""

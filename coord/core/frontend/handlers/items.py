@@ -101,7 +101,7 @@ class _ItemReader:
         if item.child_count > _MAX_SEARCHED_CHILDREN:
             return None
         znodes = self._machine.znodes
-        children = [znodes[path] for path in sorted(item.children or ())]  # their order differs between members
+        children = [znodes[path] for path in sorted(item.children or ())]  # all members must break a tie alike
         return min((child for child in children if child.owner), key=attrgetter("czxid"), default=None)
 
     def _read_text(self, child: Znode, info: ItemInfo) -> str:
