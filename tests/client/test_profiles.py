@@ -82,3 +82,58 @@ async def test_invalid_source_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     ):
         with pytest.raises(ValueError, match=message):
             await open_client(**options).__aenter__()
+
+
+@pytest.fixture
+def shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """An application's folder in the working directory."""
+    monkeypatch.chdir(tmp_path)
+    folder = tmp_path / "shop"
+    folder.mkdir()
+    (folder / "profile.toml").write_text('default = {servers = "s:1"}')
+    return folder
+
+
+@pytest.mark.parametrize("path", ["shop/profile.toml", "coord.toml", "./shop", "/etc/shop.toml", "~/shop.toml"])
+@pytest.mark.usefixtures("shop")
+async def test_path_in_place_of_the_servers_names_the_options_for_a_profile(
+    path: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("COORD_SERVERS", path)
+    mistakes: list[Any] = [path, Path(path), None]
+
+    for hosts in mistakes:
+        with pytest.raises(ValueError, match=r"is a path, .*`profile=`, --profile or COORD_PROFILE"):
+            async with open_client(hosts, dial=InlineServer().dial):
+                pass
+
+
+@pytest.mark.parametrize("hosts", ["shop", "shop/other.toml"])
+@pytest.mark.usefixtures("shop")
+async def test_server_that_resembles_a_path_is_accepted(hosts: str) -> None:
+    server = InlineServer()
+
+    async with open_client(hosts, dial=server.dial):
+        assert str(server.dialled[0]) == "shop:2181"
+
+
+@pytest.mark.parametrize(
+    ("folder", "suggested"), [("shop", "shop"), ("./shop/", "shop"), ("./", "coord-cluster/apps/NAME")]
+)
+@pytest.mark.usefixtures("shop")
+async def test_folder_in_place_of_a_profile_names_the_file(
+    folder: str, suggested: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("COORD_PROFILE", folder)
+
+    for profile in folder, Path(folder), None:
+        with pytest.raises(ValueError, match=rf"is a folder; .*{suggested}/profile\.toml$"):
+            await open_client(profile=profile).__aenter__()
+
+
+async def test_profile_with_the_name_of_a_folder_is_accepted(shop: Path) -> None:
+    shop.rename("other")
+    server = InlineServer()
+
+    async with open_client(profile="other", dial=server.dial):
+        assert str(server.dialled[0]) == "b:2"

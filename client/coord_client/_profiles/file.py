@@ -33,6 +33,7 @@ def read_profile(name: str | None, warn: Callable[[str], None]) -> dict[str, Any
     Without a `name`, return the default profile, which need not exist. If `name` is the path of a file, return that
     file's default profile.
     """
+    given = name
     if name is not None and is_file_name(name):
         file = Path(name)
         name = DEFAULT_PROFILE
@@ -42,9 +43,15 @@ def read_profile(name: str | None, warn: Callable[[str], None]) -> dict[str, Any
 
     if name is None and not os.path.exists(file):
         return {}
-    profiles = _read_file(file)
-    if name is not None and name not in profiles:
-        raise ValueError(f"{file}: no profile [{name}]; it has: {', '.join(profiles) or 'none'}")
+    try:
+        profiles = _read_file(file)
+        if name is not None and name not in profiles:
+            raise ValueError(f"{file}: no profile [{name}]; it has: {', '.join(profiles) or 'none'}")
+    except ValueError as error:
+        if given is None or not os.path.isdir(given):
+            raise
+        advice = f"{given} is a folder; name a profile's file, such as {_suggest_file(given)}"
+        raise ValueError(advice if is_file_name(given) else f"{error}; {advice}") from None
 
     name = name or DEFAULT_PROFILE
     profile = profiles.get(name, {})
@@ -52,6 +59,12 @@ def read_profile(name: str | None, warn: Callable[[str], None]) -> dict[str, Any
     if values.get("auth") and _is_world_readable(file):
         warn(f"all users can read the credentials in {file}: restrict it with chmod 600")
     return values
+
+
+def _suggest_file(folder: str) -> Path | str:
+    """Return the profile that `coord init` or `coord app add` has written to this folder, or else a pattern."""
+    file = Path(folder, "profile.toml")
+    return file if os.path.isfile(file) else "coord-cluster/apps/NAME/profile.toml"
 
 
 def _is_world_readable(file: Path) -> bool:

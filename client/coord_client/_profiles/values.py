@@ -1,5 +1,6 @@
 """The options that a command line, an environment variable or a profile can set, and the parsers of their texts."""
 
+import os
 import re
 from collections.abc import Callable
 from pathlib import Path
@@ -48,8 +49,20 @@ def parse_acl(text: str) -> ACL:
 
 def check_servers(text: str) -> str:
     """Check servers in the form `host:port,host:port/chroot`, and return them unchanged."""
+    if _is_path(text):
+        raise ValueError(
+            f"{text!r} is a path, not a list of servers such as zk1:2181,zk2:2181; pass a profile's file with"
+            " `profile=`, --profile or COORD_PROFILE"
+        )
     parse_hosts(text)
     return text
+
+
+def _is_path(servers: object) -> bool:
+    if not isinstance(servers, str):
+        return isinstance(servers, os.PathLike)
+    # "zk1/app.toml" is also a server with a chroot, so the file must exist.
+    return servers.startswith(("/", ".", "~")) or (servers.endswith(".toml") and os.path.isfile(servers))
 
 
 def parse_credentials(text: str) -> tuple[str, str]:
