@@ -1,6 +1,7 @@
 """A name of the async API that is used with the client for threads, or the reverse, raises a `TypeError`."""
 
-from collections.abc import Iterator
+import inspect
+from collections.abc import AsyncIterable, Iterator
 from typing import Any, Final
 
 import pytest
@@ -45,6 +46,24 @@ async def test_stop_on_signals_names_the_other_import(threads: Any) -> None:
             await coord_client.stop_on_signals(tasks, threads).__aenter__()
         with pytest.raises(TypeError, match=r"import it from coord_client$"):
             sync.stop_on_signals(threads, tasks).__enter__()
+        stop_threads: Any = sync.stop_on_signals
+        with pytest.raises(TypeError, match=r"import it from coord_client$"):
+            async with stop_threads(tasks):
+                pass
+
+
+async def test_async_with_on_an_object_for_threads_names_the_other_import(threads: Any) -> None:
+    for each in threads, threads.lock("/a"), threads.election("/a"), threads.replicated("/a"), threads.watch("/a"):
+        with pytest.raises(TypeError, match=r"needs a plain `with`; for `async with`, use coord_client\.connect$"):
+            async with each:
+                pass
+
+
+def test_frameworks_do_not_take_an_object_for_threads_for_an_async_one(threads: Any) -> None:
+    """They await a result that is awaitable, and prefer `async for` for the body of a response."""
+    with threads.watch("/a") as events:
+        assert not inspect.isawaitable(threads)
+        assert not isinstance(events, AsyncIterable)
 
 
 async def do_nothing(_: object) -> None:

@@ -2,7 +2,7 @@
 
 import signal
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from enum import Enum, auto
 from functools import partial
 from typing import Final
@@ -18,8 +18,7 @@ from coord_client.sync._portal import current_caller
 REPEAT_AFTER: Final = 0.2  # seconds; enough for a preempted main thread to enter its system call
 
 
-@contextmanager
-def stop_on_signals(client: ClientFacade, *others: ClientFacade) -> Iterator[None]:
+def stop_on_signals(client: ClientFacade, *others: ClientFacade) -> AbstractContextManager[None]:
     """Shut down gracefully on SIGTERM or Ctrl-C, and then end the block.
 
         with connect() as client, stop_on_signals(client):
@@ -41,6 +40,11 @@ def stop_on_signals(client: ClientFacade, *others: ClientFacade) -> Iterator[Non
     """
     if not all(isinstance(given, ClientFacade) for given in (client, *others)):
         raise TypeError("this stop_on_signals needs a client for threads; in async code, import it from coord_client")
+    return _stop_on_signals(client, *others)  # a separate generator, so that `async with` gets the error above too
+
+
+@contextmanager
+def _stop_on_signals(client: ClientFacade, *others: ClientFacade) -> Iterator[None]:
     portal, async_clients = unwrap_facades(client, *others)
     interruption = _Interruption.NOT_REQUESTED
     has_left_block = False  # the main thread knows this earlier than the loop
