@@ -195,6 +195,25 @@ async def test_create_names_the_missing_parent() -> None:
             await client.create("/a")
 
 
+async def test_grant_in_place_of_its_fence_names_the_call() -> None:
+    held: Any
+    async with client_of(InlineServer()) as client, client.replicated("/r") as replica, client.lock("/l") as held:
+        queue = client.queue("/q")
+        await queue.put(b"")
+        async with queue.take() as item:
+            writes: list[Callable[..., Awaitable[object]]] = [
+                *(partial(client.counter("/c").add, 1), partial(queue.put, b""), partial(queue.put_all, [b""])),
+                *(partial(replica.update, len), partial(replica.set, "a", b""), partial(replica.delete, "a")),
+                lambda fence: replica.register("a", b"", fence=fence).__aenter__(),
+                lambda fence: client.transaction(Create("/a"), fence),
+                item.consume,
+            ]
+            for write in writes:
+                for mistake in held, held.fence, held.token:
+                    with pytest.raises(TypeError, match=r"`held\.fence\(\)`"):
+                        await write(fence=mistake)
+
+
 async def test_object_in_a_plain_with_names_the_remedy() -> None:
     async with client_of(InlineServer()) as client:
         objects: list[Any] = [client.lock("/a"), client.election("/a")]
