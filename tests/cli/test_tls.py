@@ -232,4 +232,4 @@ def test_plain_client_is_told_that_the_server_may_require_tls(secured: Secured) 
     ended = secured.shell.ask("ls", "/", "--timeout", "1")
 
     assert ended.code != 0
-    assert "accept only TLS" in ended.stderr
+    assert f"{secured.shell.servers}: it may accept only TLS (use a profile, or TLS options)" in ended.stderr
