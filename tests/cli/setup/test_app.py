@@ -1,5 +1,6 @@
 """`coord app` at a real server. `tests/docs` runs the commands of the guides."""
 
+import re
 import shlex
 import shutil
 import subprocess
@@ -402,6 +403,18 @@ def test_restore_warns_of_old_certificates(folder: Path, tmp_path: Path) -> None
     for name, options in {"text": [], "json": ["--json"]}.items():
         restored = coord("restore", tmp_path / "backup", "--data", tmp_path / name, *options)
         assert (restored.code, "`coord app list" in restored.stderr) == (0, True)
+
+
+def test_rekey_names_the_commands_for_an_application_that_the_cluster_does_not_know(folder: Path) -> None:
+    """The restore of a backup from before `coord app add` leaves only the folder."""
+    app(folder, "add", "earlier")
+    shutil.copytree(folder / "apps/earlier", folder / "apps/later")
+
+    refusal = app(folder, "rekey", "later")
+
+    for command in re.findall(r"`coord (app [^`]*)`", refusal.stderr):
+        assert coord(*shlex.split(command)).code == 0, command
+    assert coord("put", "/state", "x", "--profile", folder / "apps/later/profile.toml").code == 0
 
 
 def test_deleted_subtree_is_to_be_brought_back_from_the_history(folder: Path) -> None:
