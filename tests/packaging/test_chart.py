@@ -99,6 +99,14 @@ def test_readiness_is_delayed_unless_the_member_is_alone(values: str, delay: int
     assert container_of(values)["readinessProbe"].get("initialDelaySeconds") == delay
 
 
+def test_check_before_an_upgrade_names_the_stateful_set_of_the_release() -> None:
+    metadata = render("")[-1]["metadata"]
+
+    notes = helm("", "install", "--dry-run=client").stdout
+
+    assert f"kubectl rollout status -n prod statefulset/{metadata['name']} " in notes
+
+
 def test_replicas_change_no_pod_and_initial_members_are_immutable() -> None:
     three, seven, other = (render(values)[-1]["spec"] for values in ("", "replicas=7", "replicas=7,initialMembers=7"))
 

@@ -93,6 +93,7 @@ def test_restricted_pods_log_no_warning_after_a_renewal_and_a_rolling_upgrade(ho
     host.until("kubectl logs coord-0 | grep 'certificates for clients were loaded'")
     assert_no_warnings(host, *PODS)
 
+    follow(host, "Upgrades and node drains")
     host.run("helm upgrade coord coord/packaging/helm --reuse-values --set limits.stateMiB=200")
     host.run("kubectl rollout status statefulset/coord")
     host.run(f"coord put /state upgraded {AS_SHOP}")
