@@ -15,11 +15,21 @@ from coord_protocol.address import Address
 from coord_protocol.errors import Code
 from coord_protocol.frames import AUTH_XID, LENGTH, NOTIFICATION_XID, PING_XID, REPLY_HEADER, REQUEST_HEADER, frame
 from coord_protocol.jute import Record
-from coord_protocol.records import OPEN_ACL_UNSAFE
-from coord_protocol.requests import AuthPacket, ConnectRequest, ConnectResponse, CreateRequest, ExistsRequest, OpCode
+from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
+from coord_protocol.requests import (
+    AuthPacket,
+    ConnectRequest,
+    ConnectResponse,
+    CreateRequest,
+    ExistsRequest,
+    GetEphemeralsRequest,
+    GetEphemeralsResponse,
+    OpCode,
+)
 from tests.compatibility.differential.wire import Wire
 
 EPHEMERAL: Final = 1
+NULL: Final = LENGTH.pack(-1)  # in place of a string, a buffer or a list
 MAX_WAIT: Final = 30.0  # seconds; ZooKeeper closes a silent connection after 10 to 20 s
 
 
@@ -67,6 +77,12 @@ class Client:
             return "closed"
         xid, _, code = REPLY_HEADER.unpack_from(answer)
         return "event" if xid == NOTIFICATION_XID else Code(code).name
+
+    def count_ephemerals(self, prefix: str) -> int:
+        self.send(request(OpCode.GET_EPHEMERALS, GetEphemeralsRequest(prefix)))
+        answer = self._wire.receive()
+        assert answer is not None
+        return len(GetEphemeralsResponse.decode(answer[REPLY_HEADER.size :]).ephemerals)
 
     def resumption(self) -> bytes:
         """Return the handshake that resumes this connection's session."""
@@ -210,6 +226,23 @@ def request_behind_handshake(server: Server) -> str:
     return f"{client.greet(handshake() + EXISTS)} {client.ask()}"
 
 
+def null_credentials(server: Server) -> str:
+    client = server.connect()
+    answer = client.ask(request(OpCode.AUTH, AuthPacket(0, "digest", None), AUTH_XID))
+    return f"{answer} {client.ask(EXISTS if answer == 'OK' else b'')}"
+
+
+def ephemerals_below_spaces(server: Server) -> str:
+    client = server.connect()
+    watched_ephemeral(server, client)
+    return f"{client.count_ephemerals('  ')} of {client.count_ephemerals('/')}"
+
+
+def create_with_null_id(scheme: str) -> bytes:
+    body = CreateRequest("/null", b"", (ACL(1, scheme, "id"),), EPHEMERAL).encode()
+    return request(OpCode.CREATE, body.replace(frame(b"id"), NULL))
+
+
 def exists_of_length(length: int) -> bytes:
     """Return a request whose frame has this length, without the length field."""
     return request(OpCode.EXISTS, ExistsRequest("/", False).encode().ljust(length - REQUEST_HEADER.size, b"\0"))
@@ -266,6 +299,8 @@ class Difference(NamedTuple):
     reason: str
 
 
+NULL_IS_EMPTY: Final = "coord reads null as an empty value; ZooKeeper fails when it uses the value"
+
 DIFFERENT: Final = {
     "shortest timeout": Difference(
         negotiation(handshake(timeout_ms=0)),
@@ -287,5 +322,24 @@ DIFFERENT: Final = {
         "session OK",
         "closed closed",
         "connections without a session must not take much memory; real handshakes have 45 bytes",
+    ),
+    **{
+        f"null as the id of an ACL entry for {scheme}": Difference(
+            in_session(create_with_null_id(scheme)),
+            "MARSHALLING_ERROR OK session",
+            "INVALID_ACL OK session",
+            NULL_IS_EMPTY,
+        )
+        for scheme in ("world", "digest", "ip")
+    },
+    "null as the lists of setWatches": Difference(
+        in_session(request(OpCode.SET_WATCHES, bytes(8) + NULL * 3)),
+        "MARSHALLING_ERROR OK session",
+        "OK OK session",
+        NULL_IS_EMPTY,
+    ),
+    "null as digest credentials": Difference(null_credentials, "AUTH_FAILED closed", "OK OK", NULL_IS_EMPTY),
+    "getEphemerals with a prefix of spaces": Difference(
+        ephemerals_below_spaces, "1 of 1", "0 of 1", "ZooKeeper trims the prefix; coord compares it as it is"
     ),
 }
