@@ -13,10 +13,12 @@ from pathlib import Path
 
 import pytest
 
+from coord.cli.common.exit_codes import ExitCode
 from coord.testing.local.ports import free_ports
 from coord_client.sync import connect
 from coord_protocol.address import Address
-from tests.servers import serving, wait_while_running
+from tests.cli.commands import Shell
+from tests.servers import coord_command, serving, wait_while_running
 
 pytestmark = pytest.mark.e2e
 
@@ -81,3 +83,15 @@ def test_server_reserves_descriptors_for_its_files(server: Served) -> None:
     text = server.log.read_text()
     assert "accepting 344 clients at a time, not limits.max_connections = 10000: the limit of open files is 600" in text
     assert "refused a client from 127.0.0.1: limits.max_connections = 344 is reached" in text
+
+
+@pytest.mark.ci
+def test_commands_are_refused_at_the_limit_until_silent_sessions_expire(tmp_path: Path) -> None:
+    """A firewall silences a client in this way: its connections stay open."""
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    command = coord_command(address, tmp_path, "--max-connections=3", "--max-session=5")
+    shell = Shell(address)
+
+    with serving(command, address, tmp_path), crowd(address, 5, HELLO):
+        assert shell.ask("session", "list", "--timeout=0.3").code == ExitCode.UNREACHABLE
+        assert shell.ask("session", "list", "--timeout=30").code == ExitCode.DONE

@@ -323,6 +323,40 @@ def test_sigterm_hands_over_the_leadership_at_once_and_finishes_the_job(
     assert [each.lease_id for each in client.leases.list()] == [client.session_id]
 
 
+ENDLESS_RESPONSE = """
+import asyncio
+from fastapi_leader import app
+
+@app.get("/endless")
+async def endless():
+    print("responding", flush=True)
+    await asyncio.Event().wait()
+"""
+
+
+@pytest.mark.parametrize("option", ["", "--timeout-graceful-shutdown 1"])
+def test_endless_response_keeps_a_stopped_uvicorn_in_its_role_without_a_timeout(
+    option: str, client: Client, listener: socket.socket
+) -> None:
+    Path("shop.py").write_text(ENDLESS_RESPONSE)
+    election, log = client.election("/web/reminders"), Path("log")
+    command = f"uvicorn --fd {{}} --log-level critical {option} shop:app"  # a cancelled response is logged as an error
+
+    with serving(command, listener) as server, socket.create_connection(listener.getsockname()) as browser:
+        wait_while_running(lambda: "sends reminders" in log.read_text(), server, log)
+        browser.sendall(b"GET /endless HTTP/1.1\r\nHost: shop\r\n\r\n")
+        wait_while_running(lambda: "responding" in log.read_text(), server, log)
+
+        server.terminate()
+
+        if option:
+            server.wait(TEST_TIMEOUT)
+        else:
+            with pytest.raises(subprocess.TimeoutExpired):
+                server.wait(2)
+        assert (election.leader() is None) == bool(option)
+
+
 QUERIES_AT_EACH_PRINT = """
 import os
 import django_leader
