@@ -18,6 +18,7 @@ from coord.testing.local.cluster import LocalCluster, running
 from coord.testing.local.ports import free_ports
 from coord_client import connect
 from coord_protocol.errors import CoordError
+from tests.server.monitoring.http_client import get
 from tests.waiting import until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120), pytest.mark.ci]
@@ -258,8 +259,10 @@ async def test_byte_changed_between_members_is_noticed(tmp_path: Path, monkeypat
 
 
 async def test_member_with_other_data_restores_it(tmp_path: Path) -> None:
-    """The server starts again by itself. It disconnects its clients, which keep their sessions."""
+    """The server starts again by itself, on the same ports. It disconnects its clients, which keep their sessions."""
+    (http_port,) = free_ports(1)
     async with with_faulty_memory(tmp_path) as cluster:
+        cluster.environments[VICTIM] = {"COORD_HTTP": f"127.0.0.1:{http_port}"}
         await cluster.start()
         log = cluster.log(VICTIM)
         async with connect(cluster.address(1)) as client, connect(cluster.address(VICTIM), session_timeout=30) as own:
@@ -267,9 +270,11 @@ async def test_member_with_other_data_restores_it(tmp_path: Path) -> None:
             await client.create("/account", b"balance=100")
             with trio.fail_after(60):
                 while "restored all lost data" not in log.read_text():
+                    assert cluster.processes[VICTIM].poll() is None, log.read_text()
                     await client.create("/tick-", sequence=True)
                     await trio.sleep(0.05)
             assert "the data of this member differs from the others' data at index" in log.read_text()
             assert (await own.get("/account")).data == b"balance=100"
             assert own.session.connections > 1
             assert await own.exists("/own")
+            assert (await get(http_port, "/health/live"))[0] == 200

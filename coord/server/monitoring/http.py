@@ -100,8 +100,9 @@ class HttpServer:
         self._subtrees = _SubtreeMetrics(source)
 
     async def run(self, listener: trio.abc.Listener[trio.SocketStream]) -> NoReturn:
-        """Answer requests until cancelled."""
-        async with listener, trio.open_nursery() as nursery:
+        """Answer requests until cancelled. `listener` stays open, because a server that restarts itself uses it
+        again."""
+        async with trio.open_nursery() as nursery:
             while True:
                 try:
                     stream = await listener.accept()

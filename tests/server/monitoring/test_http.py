@@ -26,8 +26,8 @@ from tests.waiting import WAIT_TIMEOUT
 @asynccontextmanager
 async def serving(source: FixedSource | None = None) -> AsyncIterator[int]:
     """Run an HTTP server and yield its port."""
-    async with trio.open_nursery() as nursery:
-        (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    async with listener, trio.open_nursery() as nursery:
         nursery.start_soon(HttpServer(source or FixedSource()).run, listener)
         yield listener.socket.getsockname()[1]
         nursery.cancel_scope.cancel()

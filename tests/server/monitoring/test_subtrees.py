@@ -229,8 +229,8 @@ async def test_scrape_is_answered_if_the_count_takes_too_long(monkeypatch: pytes
             return repeat(None, 10**9)
 
     monkeypatch.setattr(http, "MAX_COUNTING_WAIT", 0.05)
-    async with trio.open_nursery() as nursery:
-        (listener,) = await trio.open_tcp_listeners(0, host=LOOPBACK)
+    (listener,) = await trio.open_tcp_listeners(0, host=LOOPBACK)
+    async with listener, trio.open_nursery() as nursery:
         nursery.start_soon(http.HttpServer(EndlessSource()).run, listener)
 
         assert b"coord_ready" in (await get(listener.socket.getsockname()[1], "/metrics"))[2]
