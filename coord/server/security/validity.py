@@ -21,7 +21,10 @@ REMINDER_INTERVAL: Final = DAY  # seconds between two log lines about the same p
 CLIENT: Final = "client"  # `CertificateStatus.setting` of a certificate that a client has presented
 HOW_TO_RENEW: Final = "with `coord renew`, if coord created it"
 
-_PEM_CERTIFICATE: Final = re.compile(rb"^-----BEGIN (?:TRUSTED |X509 )?CERTIFICATE-----([^-]*)-----END", re.MULTILINE)
+_PEM_CERTIFICATE: Final = re.compile(
+    rb"^(?:\xef\xbb\xbf)?-----BEGIN (?:TRUSTED |X509 )?CERTIFICATE-----([^-]*)-----END", re.MULTILINE
+)
+"""Matches a certificate, also after the byte order mark of UTF-8, which OpenSSL skips."""
 
 
 def read_validities(settings: TlsSettings | PeerTls, table: str) -> tuple[CertificateStatus, ...]:
