@@ -106,7 +106,8 @@ class FourLetterWords:
             return b"%s is not executed because it is not in the whitelist.\n" % word
         if word not in self._commands and word not in self._commands_while_serving:
             return None
-        return self._source.cache.get(word.decode(), lambda: self._execute(word).encode())
+        # The name of a directory need not be valid UTF-8.
+        return self._source.cache.get(word.decode(), lambda: self._execute(word).encode(errors="backslashreplace"))
 
     def _execute(self, word: bytes) -> str:
         if word in self._commands:

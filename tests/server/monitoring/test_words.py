@@ -369,6 +369,13 @@ def test_kazoo_reads_the_version_from_envi() -> None:
     assert {"host.name", "os.name", "os.arch", "os.version", "user.name", "user.home", "user.dir"} < values.keys()
 
 
+def test_path_that_is_not_utf_8_is_escaped(monkeypatch: pytest.MonkeyPatch) -> None:
+    """An error in an answer would stop the server."""
+    monkeypatch.setenv("HOME", "/home/ren\udce9")  # Python's form of a name in Latin-1
+
+    assert r"user.home=/home/ren\udce9" in ask("envi").splitlines()
+
+
 @pytest.mark.parametrize(
     "first_bytes", [b"", b"ruo", b"bogu", b"icfg", b"lsnp", b"orst", b"RUOK", b"GET / HTTP", b"\0\0\0\x2d\0\0\0\0"]
 )
