@@ -23,7 +23,13 @@ import trio
 
 from coord.server.monitoring.four_letter_words import collect_mntr_values
 from coord.server.monitoring.metrics import CONTENT_TYPE, exposition, subtree_exposition
-from coord.server.monitoring.statistics import CACHE_FACTOR, NOT_SERVING, Statistics, StatisticsSource
+from coord.server.monitoring.statistics import (
+    CACHE_FACTOR,
+    MAX_CACHE_SECONDS,
+    NOT_SERVING,
+    Statistics,
+    StatisticsSource,
+)
 
 MAX_CONNECTIONS = 50
 """Limit for the number of connections. At the limit, the address with the most connections loses its oldest one. A
@@ -86,7 +92,8 @@ class _SubtreeMetrics:
         except StopIteration as end:
             self._steps = None
             self._latest = end.value
-        self._next_count_at = max(self._next_count_at, begin) + CACHE_FACTOR * (perf_counter() - begin)
+        delay = min(CACHE_FACTOR * (perf_counter() - begin), MAX_CACHE_SECONDS)
+        self._next_count_at = max(self._next_count_at, begin) + delay
 
 
 class HttpServer:

@@ -42,6 +42,9 @@ CACHE_FACTOR = 20
 """An answer is cached for this many times as long as it took to create it, so that continuous requests use at most a
 twentieth of the server's time."""
 
+MAX_CACHE_SECONDS = 10.0
+"""Limit for that time. Otherwise a pause of the process for one minute could freeze an answer for 20 minutes."""
+
 
 def take_first(items: Iterable[T], length: Callable[[T], int] = lambda item: 0) -> tuple[list[T], bool]:
     """Return the first `MAX_LISTED` items, with a total `length` of at most `MAX_LISTED_CHARACTERS`, and whether there
@@ -88,7 +91,8 @@ class AnswerCache:
 
         made = make()
         end = perf_counter()
-        answers[name] = made, end + CACHE_FACTOR * (end - begin)  # has no effect if `make` has called `clear`
+        lifetime = min(CACHE_FACTOR * (end - begin), MAX_CACHE_SECONDS)
+        answers[name] = made, end + lifetime  # has no effect if `make` has called `clear`
         return made
 
     def clear(self) -> None:

@@ -2,7 +2,7 @@
 
 import json
 import socket
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
@@ -10,10 +10,11 @@ import trio
 import trio.testing
 
 from coord.server.configuration.settings import Settings
-from coord.server.monitoring import http
+from coord.server.monitoring import http, statistics
 from coord.server.monitoring.four_letter_words import WORDS
 from coord.server.monitoring.http import MAX_HEAD_BYTES, PATHS, HttpServer
-from coord.server.monitoring.statistics import NOT_SERVING
+from coord.server.monitoring.statistics import NOT_SERVING, Statistics
+from coord.server.monitoring.subtrees import SubtreeStatistics
 from coord.server.network.listeners import CannotListen
 from coord.server.server import serve
 from coord.server.storage.memory import MemoryFiles
@@ -39,6 +40,35 @@ async def send_raw(port: int, request: bytes) -> bytes:
         async with await trio.open_tcp_stream("127.0.0.1", port) as stream:
             await stream.send_all(request)
             return b"".join([part async for part in stream])
+
+
+async def test_pause_of_the_process_does_not_freeze_the_metrics(monkeypatch: pytest.MonkeyPatch) -> None:
+    """An answer that took long is cached for longer, but the time may have passed in a suspended machine."""
+    now = 0.0
+    computed = []
+
+    def compute_with_pause(what: str) -> None:
+        nonlocal now
+        now += 60
+        computed.append(what)
+
+    class PausedSource(FixedSource):
+        def collect(self) -> Statistics:
+            compute_with_pause("server")
+            return super().collect()
+
+        def subtrees(self) -> Iterator[SubtreeStatistics | None]:
+            compute_with_pause("subtrees")
+            yield None
+
+    for module in http, statistics:
+        monkeypatch.setattr(module, "perf_counter", lambda: now)
+    async with serving(PausedSource()) as port:
+        await get(port, "/metrics")
+        now += 15
+        await get(port, "/metrics")
+
+    assert computed == ["server", "subtrees"] * 2
 
 
 async def test_health_check_finds_error_and_null_in_one_line() -> None:
