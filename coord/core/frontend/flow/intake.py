@@ -149,7 +149,8 @@ class Intake:
             return
 
         connection.inbox.steps = None
-        connection.queue.weight = 0
+        # The command of a long multi may still wait for its admission, and counts until it is applied.
+        connection.queue.weight = sum(slot.weight for slot in connection.queue.pending)
         self._backlog.resume(connection, Pause.IN_STEPS)
 
     def _add_to_inbox(self, connection: Connection, data: bytes) -> None:
