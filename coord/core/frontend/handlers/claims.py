@@ -18,7 +18,9 @@ from coord_protocol.queues import MAX_TEXT_LENGTH, ClaimRequest, ClaimResponse, 
 
 def claim_handler(connections: Connections, wakeups: ConsumerWakeups) -> WriteHandler:
     def encoder_for(caller: Caller, frame: bytes) -> EncodeOutcome:
-        return partial(_watch_and_reply, connections, wakeups, caller, ClaimRequest.decode(frame, BODY))
+        # The request is not kept: its holder may have a megabyte, which no memory limit would count.
+        request = ClaimRequest.decode(frame, BODY)
+        return partial(_watch_and_reply, connections, wakeups, caller, request.path, request.waits)
 
     return WriteHandler(_command, reply_encoding.done, encoder_for=encoder_for)
 
@@ -36,7 +38,8 @@ def _watch_and_reply(
     connections: Connections,
     wakeups: ConsumerWakeups,
     caller: Caller,
-    request: ClaimRequest,
+    directory: str,
+    waits: bool,
     xid: int,
     zxid: int,
     outcome: Outcome,
@@ -53,15 +56,15 @@ def _watch_and_reply(
         claimed = Claimed(claimed.path, claimed.attempt, None, "")
 
     # A holder watches its claim. A waiting consumer that got no item watches the queue.
-    is_watched = connection is not None and (bool(claimed.path) or request.waits)
+    is_watched = connection is not None and (bool(claimed.path) or waits)
     if is_watched:
         add = connections.watches.add_data if claimed.path else connections.watches.add_consumer
         try:
-            add(caller.connection, claimed.path or request.path)
+            add(caller.connection, claimed.path or directory)
         except TooManyWatches:
             is_watched = False
     if is_watched and not claimed.path:
-        wakeups.on_refused(request.path)
+        wakeups.on_refused(directory)
 
     response = ClaimResponse(claimed.path, claimed.attempt, claimed.data, claimed.error, is_watched)
     return reply_encoding.ok(xid, zxid, response.encode())
