@@ -21,6 +21,9 @@ ROOT: Final = Path(__file__).resolve().parents[3]
 PYTEST: Final = (
     *("uv", "run", "--project", str(ROOT), "--python", sys.executable),
     *("--isolated", "--locked", "--no-default-groups", "--group", "suites"),
+    # kazoo's harness makes certificates with X509Extension, which 26.2 removed. In uv.lock, this pin would also hold
+    # back the server's `cryptography`.
+    *("--with", "pyopenssl==26.1.0"),
     *("python", "-m", "pytest", "--quiet", "--timeout=120"),  # seconds; one test takes 45
     *("-p", "no:warnings"),  # they concern the foreign library, because coord runs in other processes
     *("-o", "asyncio_mode=auto", "-o", "asyncio_default_fixture_loop_scope=function"),
