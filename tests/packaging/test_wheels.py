@@ -10,11 +10,14 @@ import pytest
 
 from coord.version import __version__
 from coord_client.sync import connect
-from tests.docs.reader import ROOT, blocks, copy_sources, examples_in, uv
+from tests.docs.reader import blocks, copy_sources, examples_in, uv
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.packaging.processes import new_network, started
 
 pytestmark = pytest.mark.needs("uv")
+
+INSTALLATION = "coord/docs/installation.md"
+EXAMPLE_HOST = "https://git.example.com"
 
 
 @pytest.fixture(scope="module")
@@ -47,20 +50,66 @@ def test_installed_wheels_serve_and_create_certificates(dist: Path, tmp_path: Pa
     subprocess.run([scripts / "coord", "init", "localhost"], cwd=tmp_path, check=True)
 
 
-@pytest.mark.slow
-@pytest.mark.needs("git")
-def test_line_for_a_requirements_file_installs_the_client(tmp_path: Path) -> None:
-    (line,) = (each.text for each in examples_in("coord/docs/installation.md") if each.language == "text")
-    copy, python = tmp_path / "coord.git", tmp_path / "venv" / "bin" / "python"
-    shutil.copytree(ROOT / "client", copy / "client")
+@pytest.fixture
+def git_host(tmp_path: Path) -> str:
+    """The URL that stands for `EXAMPLE_HOST`. Its repository `coord.git` has one commit with the sources."""
+    copy = copy_sources(tmp_path / "coord.git")
     for command in "init -q -b main", "add .", "-c user.name=a -c user.email=a@b commit -q -m copy":
         subprocess.run(["git", *command.split()], cwd=copy, check=True)
-    (tmp_path / "requirements.txt").write_text(line.replace("https://git.example.com", tmp_path.as_uri()))
+    return tmp_path.as_uri().replace("file://", "file://localhost")  # pip requires a host
 
-    uv("venv", "--python", sys.executable, tmp_path / "venv")
-    uv("pip", "install", "--python", python, "--requirements", tmp_path / "requirements.txt")
 
-    subprocess.run([python, "-c", "import coord_client.sync"], cwd=tmp_path, check=True)
+@pytest.fixture
+def project(tmp_path: Path, git_host: str) -> Path:
+    """An application's directory, with the documented requirements file."""
+    (line,) = (each.text for each in examples_in(INSTALLATION) if each.language == "text")
+    directory = tmp_path / "application"
+    directory.mkdir()
+    (directory / "requirements.txt").write_text(line.replace(EXAMPLE_HOST, git_host))
+    return directory
+
+
+@pytest.mark.slow
+@pytest.mark.needs("git")
+def test_line_for_a_requirements_file_installs_the_client(project: Path) -> None:
+    python = project / ".venv" / "bin" / "python"
+
+    uv("venv", "--python", sys.executable, project / ".venv")
+    uv("pip", "install", "--python", python, "--requirements", project / "requirements.txt")
+
+    subprocess.run([python, "-c", "import coord_client.sync"], cwd=project, check=True)
+
+
+@pytest.mark.slow
+@pytest.mark.needs("git")
+@pytest.mark.timeout(400)
+@pytest.mark.parametrize("installer", ["pip", "uv"])
+def test_application_installs_the_fixtures_from_a_commit(installer: str, project: Path, git_host: str) -> None:
+    commands = dict(blocks(INSTALLATION, "Add the fixtures to your project"))[installer]
+    (project / "test_application.py").write_text("def test_fixtures(coord_server, coord_cluster): ...")
+    uv("init", "--bare", "--no-workspace", "--python", sys.executable, project)
+    uv("venv", "--seed", "--python", sys.executable, project / ".venv")
+    script = f"""
+        unset UV_PYTHON UV_PROJECT_ENVIRONMENT
+        . .venv/bin/activate
+        {commands.replace(EXAMPLE_HOST, git_host)}
+        .venv/bin/pytest
+    """
+
+    subprocess.run(["sh", "-ec", script], cwd=project, check=True)
+
+
+@pytest.mark.slow
+@pytest.mark.needs("git")
+@pytest.mark.timeout(400)
+def test_pip_refuses_both_packages_in_one_command(project: Path, git_host: str) -> None:
+    """If a later pip accepts them, the installation page can be simpler."""
+    uv("venv", "--seed", "--python", sys.executable, project / ".venv")
+    command = [".venv/bin/pip", "install", "-r", "requirements.txt", f"coord @ git+{git_host}/coord.git@main"]
+
+    done = subprocess.run(command, cwd=project, capture_output=True, text=True, check=False)
+
+    assert "ResolutionImpossible" in done.stderr
 
 
 @pytest.mark.slow
