@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from coord.platform import require_unix
+from coord.server.storage.identity import IDENTITY_NAME
 from coord.testing.local.cluster import LOG_TAIL_LINES, LocalCluster, running
 from coord.testing.local.loop_thread import LoopThread
 
@@ -23,7 +24,8 @@ from coord.testing.local.loop_thread import LoopThread
 def open_cluster(directory: Path, size: int = 3, options: Sequence[str] = ()) -> Iterator["Cluster"]:
     """Run a cluster of real server processes, to test how an application handles crashes and network partitions.
 
-    The `with` block begins when all members accept sessions. The members are killed when it ends.
+    The `with` block begins when all members accept sessions. The members are killed when it ends, or when your process
+    dies.
 
         with coord.open_cluster(directory) as cluster:
             client = KazooClient(cluster.servers)
@@ -31,7 +33,8 @@ def open_cluster(directory: Path, size: int = 3, options: Sequence[str] = ()) ->
 
     Arguments:
 
-    - `directory`: directory for the members' data and log files.
+    - `directory`: directory for the members' data and log files. Use a new one for each cluster. Only a single server
+      (`size=1`) can be started again with its data, after its first `with` block has ended.
     - `size`: number of members; 3 by default.
     - `options`: additional flags of `coord serve`, for all members.
 
@@ -39,9 +42,16 @@ def open_cluster(directory: Path, size: int = 3, options: Sequence[str] = ()) ->
 
     Raises:
 
+    - `FileExistsError`: `directory` has the data of another cluster.
     - `MemberEnded`: a member exited during startup, or did not begin to serve within 30 seconds.
     """
     require_unix("a local cluster")
+
+    # Members store their peers' addresses, and each call chooses new ports. A single server has no peers.
+    existing = {file.parent.name for file in directory.glob(f"member-*/{IDENTITY_NAME}")}
+    reopens_single_server = size == 1 and existing == {"member-1"}
+    if existing and not reopens_single_server:
+        raise FileExistsError(f"{directory} has the data of another cluster; use a new directory for each cluster")
 
     async def run(thread: LoopThread[LocalCluster]) -> None:
         async with running(directory, size, options) as cluster:

@@ -5,9 +5,10 @@ from pathlib import Path
 import pytest
 import trio
 
+from coord import MemberEnded, open_cluster
 from coord.admin.four_letter_words import DEFAULT_TIMEOUT
 from coord.testing.local.cluster import running
-from coord_client import connect
+from coord_client import connect, sync
 
 pytestmark = [pytest.mark.e2e, pytest.mark.ci]
 
@@ -39,3 +40,25 @@ async def test_members_do_not_inherit_zookeepers_variables(tmp_path: Path, monke
 
     async with running(tmp_path, 1) as cluster, connect(cluster.servers) as client:
         assert await client.exists("/")
+
+
+@pytest.mark.parametrize(("first_size", "second_size"), [(3, 3), (3, 1), (1, 3)])
+def test_directory_of_another_cluster_is_refused(tmp_path: Path, first_size: int, second_size: int) -> None:
+    def assert_refused() -> None:
+        with pytest.raises(FileExistsError, match="use a new directory"), open_cluster(tmp_path, second_size):
+            pass
+
+    with open_cluster(tmp_path, first_size) as first:
+        assert_refused()
+        first.check()
+    assert_refused()
+
+
+def test_single_server_is_reopened_with_its_data_once_it_has_ended(tmp_path: Path) -> None:
+    with open_cluster(tmp_path, 1) as first, sync.connect(first.servers) as client:
+        with pytest.raises(MemberEnded, match="in use"), open_cluster(tmp_path, 1):
+            pass
+        client.create("/kept")
+
+    with open_cluster(tmp_path, 1) as second, sync.connect(second.servers) as client:
+        assert client.exists("/kept")
