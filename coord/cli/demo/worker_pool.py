@@ -13,7 +13,7 @@ from typing import Final
 
 import trio
 
-from coord.testing.local.processes import end, lines_of, open_process
+from coord.testing.local.processes import end, lines_of, open_process, open_process_group
 from coord_client import Check, Client, Contender, NoNode, Set
 
 SESSION_TIMEOUT: Final = 3.0  # seconds; another worker is elected this long after a worker dies
@@ -65,7 +65,7 @@ class Worker:
 class WorkerPool:
     """The worker processes, and the state that they have reported in their output. Created by `open_pool`."""
 
-    def __init__(self, servers: str, listeners: trio.Nursery) -> None:
+    def __init__(self, servers: str, listeners: trio.Nursery, process_group: int) -> None:
         self.processes: dict[str, trio.Process] = {}
         """Processes by the worker's name."""
         self.workers: dict[str, Worker] = {}
@@ -80,12 +80,13 @@ class WorkerPool:
         """Number of times that a worker has begun each job."""
         self._servers = servers
         self._listeners = listeners
+        self._process_group = process_group
 
     async def start(self, name: str) -> None:
         """Start or restart a worker."""
         options = ["--servers", self._servers, "--name", name, "--timeout", str(SESSION_TIMEOUT)]
         command = [sys.executable, str(find_worker_program()), *options]
-        process = await open_process(command, subprocess.PIPE)
+        process = await open_process(command, subprocess.PIPE, group=self._process_group)
         self.processes[name] = process
         self.workers[name] = Worker()
         self._listeners.start_soon(self._listen, process, self.workers[name])
@@ -143,8 +144,8 @@ class WorkerPool:
 @asynccontextmanager
 async def open_pool(servers: str) -> AsyncIterator[WorkerPool]:
     """Open a pool that has no workers yet. Leaving the scope stops all workers that were started."""
-    async with trio.open_nursery() as listeners:
-        pool = WorkerPool(servers, listeners)
+    async with open_process_group() as process_group, trio.open_nursery() as listeners:
+        pool = WorkerPool(servers, listeners, process_group)
         try:
             yield pool
         finally:

@@ -5,15 +5,15 @@
         await cluster.kill(2)               # as by kill -9
         await cluster.start(2)              # with its existing data
 
-Leaving the scope always stops all members. They listen only on loopback, and do not authenticate each other unless
-their options have certificates.
+Leaving the scope always stops all members, and so does the death of this process. They listen only on loopback, and do
+not authenticate each other unless their options have certificates.
 """
 
 import os
 import signal
 import sys
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import asynccontextmanager, nullcontext, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from types import TracebackType
@@ -26,7 +26,7 @@ from coord.server.configuration.environment import VARIABLES
 from coord.server.configuration.zookeeper import zookeeper_variables
 from coord.testing.local.network import Network, open_network
 from coord.testing.local.ports import LOOPBACK, free_ports
-from coord.testing.local.processes import end, open_process
+from coord.testing.local.processes import end, open_process, open_process_group
 from coord_client import connect
 from coord_protocol.errors import OperationTimeout
 
@@ -114,18 +114,22 @@ class LocalCluster:
         self._paused: set[int] = set()
         self._joined: set[int] = set()
         """Members that were added later, not initial members."""
-        self._temporary: TemporaryDirectory[str] | None = None
+        self._scope = AsyncExitStack()
+        self._process_group = 0
+        self._temporary: str | None = None
         """Directory that the members use as TMPDIR. It is deleted when the scope ends, because a killed member may
         leave files there."""
 
     async def __aenter__(self) -> Self:
-        self._temporary = TemporaryDirectory(prefix="")  # no prefix: the path of a Unix socket in it must be short
+        self._process_group = await self._scope.enter_async_context(open_process_group())
+        # No prefix: the path of a Unix socket in the directory must be short.
+        self._temporary = self._scope.enter_context(TemporaryDirectory(prefix=""))
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        with self._temporary or nullcontext():
+        async with self._scope:
             await end(self.processes.values())
 
     @property
@@ -179,13 +183,14 @@ class LocalCluster:
         emptied = dict.fromkeys([*NOT_INHERITED, *zookeeper_variables(os.environ)], "")
         environment = {**emptied, **self.environments.get(member, {})}
         if self._temporary is not None:
-            environment.setdefault("TMPDIR", self._temporary.name)
+            environment.setdefault("TMPDIR", self._temporary)
 
+        command = self._build_command(member)
         if output is None:
             with open(self.log(member), "ab") as log:
-                process = await open_process(self._build_command(member), log.fileno(), environment)
+                process = await open_process(command, log.fileno(), environment, group=self._process_group)
         else:
-            process = await open_process(self._build_command(member), output, environment)
+            process = await open_process(command, output, environment, group=self._process_group)
         self.processes[member] = process
         return process
 

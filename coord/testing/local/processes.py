@@ -1,13 +1,15 @@
 """Child processes: start them detached from the terminal, read their output by line, and end them in any state.
 
-Each child is started in its own Unix session, so that only this process receives a Ctrl-C. Processes are ended by
-process id.
+Children run in a separate process group, so that only this process receives a Ctrl-C. They therefore also miss a signal
+that kills this process, so each group has a watchdog process that then kills the group.
 """
 
 import os
 import signal
 import subprocess
+import sys
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from contextlib import asynccontextmanager
 from types import MappingProxyType
 from typing import Final
 
@@ -15,17 +17,41 @@ import trio
 
 STOP_TIMEOUT: Final = 5.0  # seconds for a clean stop; a leader takes up to one second to transfer leadership
 
+# Not `die_with_parent`: it needs Linux, and acts when the thread ends in which trio has started the child. Not a thread
+# in the child, which may be suspended.
+WATCHDOG: Final = """
+import os, signal, sys, time
+signal.signal(signal.SIGHUP, signal.SIG_IGN)  # the kernel sends it to an orphaned group that has a suspended process
+while os.getppid() == int(sys.argv[1]):
+    time.sleep(0.2)
+os.killpg(0, signal.SIGKILL)
+"""
+
+
+@asynccontextmanager
+async def open_process_group() -> AsyncIterator[int]:
+    """Yield the id of a new process group, which is killed if this process dies within the scope."""
+    command = [sys.executable, "-I", "-S", "-c", WATCHDOG, str(os.getpid())]
+    watchdog = await open_process(command, subprocess.DEVNULL, group=0)
+    try:
+        yield watchdog.pid
+    finally:
+        await end([watchdog])
+
 
 async def open_process(
-    command: Sequence[str], output: int, environment: Mapping[str, str] = MappingProxyType({})
+    command: Sequence[str], output: int, environment: Mapping[str, str] = MappingProxyType({}), *, group: int
 ) -> trio.Process:
-    """Start a process whose output goes to `output`. `environment` is added to this process's environment."""
+    """Start a process whose output goes to `output`. `environment` is added to this process's environment.
+
+    `group` comes from `open_process_group`, or is 0 for a new group without a watchdog.
+    """
     return await trio.lowlevel.open_process(
         command,
         stdin=subprocess.DEVNULL,
         stdout=output,
         stderr=subprocess.STDOUT,
-        start_new_session=True,
+        process_group=group,
         env={**os.environ, "PYTHONUNBUFFERED": "1", **environment},
     )
 

@@ -16,7 +16,7 @@ from pathlib import Path
 import trio
 
 from coord.testing.local.cluster import running
-from coord.testing.local.processes import end, open_process
+from coord.testing.local.processes import end, open_process, open_process_group
 from coord_client import connect
 from tests.cli.tui.pods import PODS
 from tests.cli.tui.tmux import terminal
@@ -30,13 +30,16 @@ LEASES = (("/deploy/staging", "pipeline-4812", 1800), ("/gpus/rack1-0", "ann", 6
 @asynccontextmanager
 async def pods(servers: str) -> AsyncIterator[dict[str, trio.Process]]:
     processes = {}
-    try:
-        for name in PODS:
-            command = [sys.executable, "-m", "tests.cli.tui.pods", name]
-            processes[name] = await open_process(command, subprocess.DEVNULL, {"COORD_SERVERS": servers})
-        yield processes
-    finally:
-        await end(processes.values())
+    async with open_process_group() as group:
+        try:
+            for name in PODS:
+                command = [sys.executable, "-m", "tests.cli.tui.pods", name]
+                processes[name] = await open_process(
+                    command, subprocess.DEVNULL, {"COORD_SERVERS": servers}, group=group
+                )
+            yield processes
+        finally:
+            await end(processes.values())
 
 
 async def main(path: Path) -> None:

@@ -16,7 +16,7 @@ DEAF = f"import signal; signal.signal(signal.SIGTERM, signal.SIG_IGN); {SLEEPER}
 
 
 async def started(program: str) -> trio.Process:
-    process = await open_process([sys.executable, "-c", program], subprocess.PIPE)
+    process = await open_process([sys.executable, "-c", program], subprocess.PIPE, group=0)
     assert process.stdout is not None
     async with process.stdout:
         assert await process.stdout.receive_some() == b"ready"

@@ -1,9 +1,16 @@
 """coord's pytest fixtures, used from another project's tests."""
 
+import os
+import signal
+import subprocess
+import sys
+
 import pytest
 
+from tests.cli.processes import MARK, marked_processes
 from tests.docs.reader import TESTING_GUIDE, examples_in
 from tests.platform.processes import is_alive
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.ci
 
@@ -133,6 +140,34 @@ def test_failed_test_shows_member_logs_and_leaves_no_process(pytester: pytest.Py
     (line,) = (line for line in result.outlines if line.startswith("processes "))
     for pid in line.split()[1:]:
         assert not is_alive(int(pid))
+
+
+@pytest.mark.e2e
+@pytest.mark.parametrize(("number", "workers"), [(signal.SIGTERM, 0), (signal.SIGKILL, 0), (signal.SIGKILL, 1)])
+def test_members_end_with_a_killed_test_run(pytester: pytest.Pytester, number: signal.Signals, workers: int) -> None:
+    """A paused member cannot notice the end by itself. With pytest-xdist, the members' parent is a worker."""
+    pytester.makepyfile(
+        """
+        import pathlib, signal
+
+        def test_hangs(coord_cluster):
+            coord_cluster.pause(3)
+            pathlib.Path("started").touch()
+            signal.pause()
+        """
+    )
+    mark = str(pytester.path)
+    command = [sys.executable, "-m", "pytest", f"--numprocesses={workers}", "--basetemp=temp"]
+
+    with subprocess.Popen(command, env=os.environ | {MARK: mark, "TMPDIR": mark}) as tests:
+        try:
+            wait_until((pytester.path / "started").exists)
+            tests.send_signal(number)
+
+            wait_until(lambda: not marked_processes(mark))
+        finally:
+            for pid in marked_processes(mark):
+                os.kill(pid, signal.SIGKILL)
 
 
 @pytest.mark.e2e
