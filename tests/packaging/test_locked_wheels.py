@@ -9,6 +9,7 @@ import pytest
 from packaging.markers import Marker
 from packaging.tags import compatible_tags, cpython_tags, mac_platforms
 from packaging.utils import parse_wheel_filename
+from packaging.version import Version
 
 ROOT: Final = Path(__file__).parents[2]
 
@@ -70,3 +71,10 @@ def test_each_package_has_a_wheel(locked: list[Package], version: str, system: s
     built = {package["name"] for package in installed(locked, version, platform) if not has_wheel(package)}
 
     assert built == PURE_PYTHON
+
+
+def test_image_gets_a_cryptography_without_known_advisories(locked: list[Package]) -> None:
+    """The image installs the locked version, which a limit in any dependency group can hold back."""
+    (version,) = (package["version"] for package in locked if package["name"] == "cryptography")
+
+    assert Version(version) >= Version("50")
