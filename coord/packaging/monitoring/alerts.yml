@@ -1,5 +1,6 @@
 # Alert rules for Prometheus. They work with any name of the job.
 # `and on (job, instance) coord_info` excludes ZooKeeper and other programs that export the same names.
+# `unless on (job, instance) coord_ready == 0` excludes the old state of a member that is starting or cut off.
 # Each `runbook_url` is a path in coord's repository. Put the address of your copy of the repository before it.
 groups:
   - name: coord
@@ -102,16 +103,19 @@ groups:
           runbook_url: coord/docs/guides/troubleshooting.md#the-disk-is-full
 
       - alert: CoordStateNearlyFull
-        expr: coord_state_bytes / coord_state_limit_bytes > 0.8
+        expr: coord_state_bytes / coord_state_limit_bytes > 0.8 unless on (job, instance) coord_ready == 0
         labels: {severity: critical}
         annotations:
           summary: "The state of {{ $labels.instance }} has reached 80 % of its limit"
           description: At the limit, new znodes and locks are refused. Delete znodes, or raise limits.max_state_bytes.
           runbook_url: coord/docs/guides/troubleshooting.md#the-state-is-full
 
-      # All members have the same values, so `max` makes one alert of them. `CoordStateNearlyFull` covers the root.
+      # Ready members have the same values, so `max` makes one alert of them. `CoordStateNearlyFull` covers the root.
       - alert: CoordQuotaNearlyFull
-        expr: max by (job, subtree, resource) (coord_quota_used{subtree!="/"} / coord_quota_limit) > 0.8
+        expr: >-
+          max by (job, subtree, resource) (
+            coord_quota_used{subtree!="/"} / coord_quota_limit unless on (job, instance) coord_ready == 0
+          ) > 0.8
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -120,7 +124,11 @@ groups:
           runbook_url: coord/docs/guides/troubleshooting.md#a-quota-is-full
 
       - alert: CoordJobsInTrouble
-        expr: max by (job, subtree) (coord_queue_dead_letters > 0 or coord_queue_oldest_due_seconds > 600)
+        expr: >-
+          max by (job, subtree) (
+            (coord_queue_dead_letters > 0 or coord_queue_oldest_due_seconds > 600)
+            unless on (job, instance) coord_ready == 0
+          )
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -134,6 +142,7 @@ groups:
           max by (job, subtree) (
             coord_lock_blocking_hold_seconds > 60
             and on (job, instance) coord_role{role="leader"} == 1
+            unless on (job, instance) coord_ready == 0
           )
         for: 1m
         labels: {severity: warning}
@@ -160,7 +169,7 @@ groups:
           runbook_url: coord/docs/guides/troubleshooting.md#the-server-refuses-connections
 
       - alert: CoordNumbersRunningOut
-        expr: coord_znodes_running_out_of_numbers > 0
+        expr: coord_znodes_running_out_of_numbers > 0 unless on (job, instance) coord_ready == 0
         labels: {severity: warning}
         annotations:
           summary: "A znode at {{ $labels.instance }} has used half of its numbers"

@@ -17,6 +17,7 @@ tests:
     input_series:
       - {series: 'coord_info{instance="good"}', values: 1x20}
       - {series: 'coord_has_leader{instance="bad"}', values: 0x20}
+      - {series: 'coord_ready{instance="bad"}', values: 0x20}
       - {series: 'coord_has_leader{instance="good"}', values: 1x14 0 1x5}
     promql_expr_test:
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
