@@ -47,6 +47,7 @@ class Page:
     def __init__(self, machine: Machine, caller: Caller) -> None:
         self._machine = machine
         self._session = caller.session
+        self._application = caller.application
         self._viewer = Viewer.of(caller, machine.znodes)
         self._items = 0
         self._characters = 0
@@ -72,7 +73,8 @@ class Page:
             info.name = ""
             info.lock = ""
             info.address = ""
-            info.application = ""
+            if info.application != self._application:
+                info.application = ""
         self._count(len(info.name) + len(info.lock) + len(info.address))
 
         if with_znodes and lease.znodes:

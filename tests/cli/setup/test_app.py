@@ -237,6 +237,19 @@ def test_application_is_sent_to_the_operator_for_what_acls_hide(folder: Path) ->
     assert ("hidden" in own.text, "hidden" in all_.text, all_.stderr) == (False, True, "")
 
 
+def test_top_of_an_application_is_incomplete_only_if_its_own_subtree_hides_something(folder: Path) -> None:
+    (profile,), (neighbour,) = app(folder, "add", "watched").lines, app(folder, "add", "unwatched").lines
+
+    with connect(profile=profile) as own, connect(profile=neighbour) as other, own.lock("/a"), other.lock("/b"):
+        complete = coord("top", "--json", "--profile", profile).document
+        own.lock("/hidden/lock").lease("ann").acquire(ttl=60)
+        own.set_acl("/hidden", [ACL(0, "world", "anyone")])
+        incomplete = coord("top", "--json", "--profile", profile).document
+
+    assert ([holding["path"] for holding in complete["holdings"]], complete["why_incomplete"]) == (["/a"], None)
+    assert "ACLs hide" in incomplete["why_incomplete"]
+
+
 def test_profile_of_another_cluster_keeps_the_default_folder_from_being_used(
     folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
