@@ -97,6 +97,7 @@ def test_guide_adds_repairs_and_rekeys_an_application(tmp_path: Path) -> None:
         {set_quota}
         coord acl set /shop/config world:anyone:
         refused coord get /config $shop
+        coord acl set /shop app:shop:cdrwa 'sasl:a:r --no-such-option sasl:b:r'
         {repair}
         coord get /config $shop
         cp -r coord-cluster/apps/shop leaked

@@ -1,5 +1,6 @@
 """Compare the settings with the data directory."""
 
+import shlex
 from contextlib import suppress
 from pathlib import Path
 
@@ -27,7 +28,7 @@ def check_stored_members(settings: Settings, stored: Configuration) -> None:
     """
     is_single = stored.members == (settings.id,)
     if settings.is_single and not is_single:
-        listed = ",".join(f"{info.member}={info.address}" for info in stored.infos)
+        listed = shlex.quote(",".join(f"{info.member}={info.address}" for info in stored.infos))
         raise ConfigError(
             f"{settings.data} belongs to a member of a cluster, but the settings describe a single server, which would"
             f" serve an empty tree after the loss of that directory: give --members {listed}, or --peer and --join"

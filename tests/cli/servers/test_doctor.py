@@ -54,6 +54,15 @@ def test_data_path_must_not_be_a_file(tmp_path: Path) -> None:
     assert finding.verdict is Verdict.BAD
 
 
+def test_remedy_for_an_unwritable_directory_quotes_its_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (data := tmp_path / "my data").mkdir()
+    monkeypatch.setattr("os.access", lambda *_: False)  # root may write to every directory
+
+    (finding,) = check_data(data)
+
+    assert finding.remedy.endswith(f"chown USER '{data}'")
+
+
 @pytest.mark.needs_linux("/dev/shm")
 def test_data_on_tmpfs_gives_a_warning() -> None:
     assert verdicts(list(check_data(Path("/dev/shm"))))["file system"] is Verdict.WARN

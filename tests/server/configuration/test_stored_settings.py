@@ -48,6 +48,11 @@ def test_member_refuses_the_settings_of_a_single_server(settings: Settings) -> N
         check_stored_members(settings, member_of({1: "a:2281", 2: "b:2281"}).configuration)
 
 
+def test_suggested_members_are_quoted_for_the_shell() -> None:
+    with pytest.raises(ConfigError, match=r"give --members '1=\[::1\]:2281,2=b:2281'"):
+        check_stored_members(Settings(id=2), member_of({1: "[::1]:2281", 2: "b:2281"}).configuration)
+
+
 @pytest.mark.parametrize("settings", [Settings(id=2, members=LISTED), Settings(id=2, peer=LISTED[2], join=LISTED[1])])
 @pytest.mark.parametrize("address", ["", "b:2281"])
 def test_single_server_refuses_the_settings_of_a_member(settings: Settings, address: str) -> None:

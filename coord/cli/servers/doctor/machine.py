@@ -1,6 +1,7 @@
 """Checks of the local machine by `coord doctor`: cores, limits, and the directory for a server's data."""
 
 import os
+import shlex
 import tempfile
 import time
 from collections.abc import Iterator
@@ -67,7 +68,7 @@ def check_data(directory: Path) -> Iterator[Finding]:
         yield bad("data", f"{existing} is on a read-only file system", "mount it for writing, or move `data`")
         return
     if not os.access(existing, os.W_OK | os.X_OK):
-        remedy = f"make the server's user its owner: chown USER {existing}"
+        remedy = f"make the server's user its owner: chown USER {shlex.quote(str(existing))}"
         yield bad("data", f"{existing} cannot be written to", remedy)
         return
 
