@@ -9,6 +9,7 @@ from typing import Final
 import pytest
 from rich.console import Console
 
+import coord
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.tables import PlainTable
 from coord.core import status
@@ -89,6 +90,20 @@ def test_status_of_a_hostile_server_is_escaped_in_a_pipe_too(
 
     assert r"\x1b]0;title" in ended.text
     assert "\x1b" not in ended.text + ended.stderr
+
+
+@pytest.mark.ci
+@pytest.mark.e2e
+def test_id_of_another_cluster_is_escaped_in_a_pipe_too(monkeypatch: pytest.MonkeyPatch) -> None:
+    def encode(real: status.ServerStatus) -> str:
+        return status.encode_json(replace(real, cluster_id=f"{HOSTILE}{real.members[real.member].client}"))
+
+    monkeypatch.setattr("coord.core.replica.handlers.status.encode_json", encode)
+
+    with coord.embedded() as one, coord.embedded() as other:
+        ended = Shell(f"{one.address},{other.address}").ask("status")
+
+    assert r"belongs to cluster [link=https://example.org]a[/link]\x1b]0;title" in ended.text
 
 
 def test_error_message_is_one_printable_line() -> None:
