@@ -50,12 +50,10 @@ def test_copy_of_a_copy_keeps_the_number_of_an_empty_parent(
     assert client.create(f"/new{parent}/", sequence=True) == f"/new{parent}/{next_sequence:010}"
 
 
-def test_copy_keeps_the_number_of_a_queue_that_has_only_another_child(shell: Shell, client: Client) -> None:
-    load(shell, {"/items": counting_from(7), "/items/notes": ""})
+def test_export_has_no_number_for_ordinary_data_with_the_name_of_a_queues_directory(shell: Shell) -> None:
+    load(shell, {"/items": counting_from(7), "/items/soup": ""})
 
-    copy_to_new(shell)
-
-    assert client.queue("/new").put(b"later") == "item-100-0000000007"
+    assert shell.ask("export", "/app").document["znodes"]["/items"] == {"data": ""}
 
 
 def test_export_leaves_out_numbers_that_only_a_restore_has_skipped(shell: Shell) -> None:
