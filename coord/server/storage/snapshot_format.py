@@ -143,6 +143,12 @@ def read_intact_piece(
     return Piece(kind, data, end)
 
 
+def is_cut_short(files: ReadableFiles, name: str) -> bool:
+    """Return whether a snapshot lacks its last piece, as after an interrupted copy. A crash cannot cause that."""
+    last_piece_at = files.size(name) - PIECE_HEAD.size - END_DATA.size
+    return last_piece_at < 0 or files.read(name, last_piece_at, len(MAGIC)) != MAGIC
+
+
 class SnapshotReader:
     """Reads a snapshot file from start to end, and checks it."""
 

@@ -218,6 +218,13 @@ def test_start_checks_the_settings_before_it_repairs(setup: Setup, tmp_path: Pat
     assert {path: path.read_bytes() for path in setup.data.glob("*.*")} == before
 
 
+def test_start_names_a_link_to_a_volume_that_is_not_mounted(setup: Setup) -> None:
+    lost_snapshot(setup)
+    (setup.data / "snapshots").symlink_to("/missing/snapshots")
+
+    assert "snapshots must be a directory: if it is a symbolic link, mount" in setup.run().stderr
+
+
 def expiring_certificate(setup: Setup) -> None:
     cert_files = Authority(setup.root).issue("127.0.0.1", days=5)
     cert_files.key.chmod(0o644)
