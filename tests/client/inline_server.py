@@ -24,6 +24,7 @@ from coord.core.config import HistorySettings
 from coord.core.replica.inputs import DiskSpaceChanged
 from coord.core.state.cluster.members import ClusterIdentity
 from coord.core.state.sessions.leases import Lease
+from coord.core.state.znodes.watches import MAX_WATCH_BYTES
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.address import Address
 from coord_protocol.errors import Code
@@ -198,6 +199,7 @@ class InlineServer:
         extensions: bool = True,
         has_operators: bool = False,
         history_bytes: int | None = None,
+        max_watch_bytes: int = MAX_WATCH_BYTES,
         sasl_users: dict[str, str] | None = None,
     ) -> None:
         self.on_request: Callable[[OpCode, Record | None], Action | Reply] = lambda opcode, record: Action.SERVE
@@ -221,7 +223,13 @@ class InlineServer:
         history = (
             HistorySettings() if history_bytes is None else HistorySettings(max_bytes=0, memory_bytes=history_bytes)
         )
-        self._world = world.World(heartbeat=HEARTBEAT, tick=TICK, history=history, sasl_users=sasl_users or {})
+        self._world = world.World(
+            heartbeat=HEARTBEAT,
+            tick=TICK,
+            history=history,
+            max_watch_bytes=max_watch_bytes,
+            sasl_users=sasl_users or {},
+        )
         self._world.now += LATENESS
         self._own_sessions: set[int] = set()
         """Sessions that `request` has opened."""

@@ -6,13 +6,15 @@ import anyio
 import pytest
 
 import coord
+from coord.core.state.znodes.watches import WATCH_BYTES
 from coord_client import connect
 from coord_client._connecting import open_client
-from coord_protocol.errors import ConnectionLost, OperationTimeout, RequestTooLarge
+from coord_protocol.errors import Code, ConnectionLost, OperationTimeout, RequestTooLarge
+from coord_protocol.records import EventType
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
-from tests.client.inline_server import Action, InlineServer, Once
-from tests.client.opening import client_of
+from tests.client.inline_server import Action, InlineServer, Once, Reply
+from tests.client.opening import client_of, cut
 
 
 @on_both_backends
@@ -52,6 +54,41 @@ async def test_watches_are_set_again_within_the_limit() -> None:
 
         await changes[-1].wait()
         assert max(8 + len(record.encode()) for _, record in server.seen if record) <= 100
+
+
+@on_both_backends
+async def test_watches_fire_if_the_next_server_has_no_room_for_them(caplog: pytest.LogCaptureFixture) -> None:
+    server = InlineServer(max_watch_bytes=4 * WATCH_BYTES + 100)
+    async with client_of(server) as client, client_of(server, name="other") as other:
+        watches = [(await client.exists_and_watch(f"/{number}"))[1] for number in range(4)]
+        server.partitioned.add("")
+        cut(server, client)
+        await other.exists_and_watch("/a")
+        await other.exists_and_watch("/b")
+
+        server.heal()
+        events = [await watch.wait(timeout=1) for watch in watches]
+
+        assert [(event.type, event.path) for event in events] == [(EventType.NONE, f"/{n}") for n in range(4)]
+        assert "limits.max_watch_bytes" in caplog.text
+        await client.sync()
+        assert server.watch_count == 2  # the watches that did fit are removed
+
+
+@on_both_backends
+async def test_lock_is_lost_if_the_next_server_refuses_to_watch_its_znode() -> None:
+    """Otherwise the holder would not notice a revocation."""
+    server = InlineServer()
+    async with client_of(server) as client:
+        held = await client.lock("/lock").acquire()
+        refusal = Reply(Code.BAD_ARGUMENTS)
+        server.on_request = lambda opcode, _: refusal if opcode == OpCode.SET_WATCHES2 else Action.SERVE
+
+        server.cut_all()
+
+        await held.wait_lost(timeout=1)
+        held.release()
+        await client.lock("/lock").acquire(timeout=1)
 
 
 @on_both_backends

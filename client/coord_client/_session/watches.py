@@ -28,17 +28,18 @@ from coord_protocol.requests import SetWatches2, WatcherType
 
 MAX_REARM_BYTES = 128 * 1024  # size of one setWatches2, as in ZooKeeper's client
 EMPTY_REARM_BYTES = 36  # header, zxid and the counts of five lists
+UNKNOWN_ZXID = -1  # as in the events that a server sends for setWatches2
 
 
 class WatchEvent(NamedTuple):
     """Tells a `Watch` that its znode has changed. The event does not contain the new state, so read the znode again."""
 
     type: EventType
-    """Kind of the change."""
+    """Kind of the change; `NONE` if a server has refused the watch after a reconnect: the znode may be unchanged."""
     path: str
     """Path of the watched znode."""
     zxid: int
-    """zxid of the change; -1 from ZooKeeper before 3.9, which does not send it."""
+    """zxid of the change; -1 if the event is caused by a reconnect, or comes from ZooKeeper before 3.9."""
 
 
 class WatchKind(IntEnum):
@@ -223,8 +224,7 @@ class Watches:
 
     def arm(self, kind: WatchKind, path: str, watch: Watch) -> None:
         """Register the one-shot watch of a read that was answered."""
-        watcher_type = WatcherType.CHILDREN if kind is WatchKind.CHILD else WatcherType.DATA
-        self._arm(self._one_shot[kind], path, watcher_type, watch)
+        self._arm(self._one_shot[kind], path, _watcher_type_of(kind), watch)
 
     def arm_for_own_znode(self, path: str, watch: Watch) -> None:
         """Register the data watch on this session's contender or claim.
@@ -306,6 +306,20 @@ class Watches:
                 packet_size += entry_size
         return packets
 
+    def on_rearm_refused(self, packet: SetWatches2) -> None:
+        """Fire the watches of a request that the server has refused, because they would miss their changes.
+
+        The server may have set some of them before it ran out of memory, so their removal is scheduled.
+        """
+        paths_by_kind = {WatchKind.DATA: packet.data, WatchKind.EXIST: packet.exist, WatchKind.CHILD: packet.child}
+        for kind, paths in paths_by_kind.items():
+            for path in paths:
+                self.cancelled[ServerWatch(_watcher_type_of(kind), path)] = None
+                event = WatchEvent(EventType.NONE, self._chroot.to_client(path), UNKNOWN_ZXID)
+                for watch in self._one_shot[kind].pop(path, ()):
+                    watch._fire(event)
+        self._on_cancelled()
+
     def _fail_path(self, path: str, failure: Exception) -> None:
         for by_path in self._one_shot.values():
             for watch in by_path.pop(path, ()):
@@ -330,6 +344,10 @@ class Watches:
                 for watch in armed:
                     watch._fail(failure)
             by_path.clear()
+
+
+def _watcher_type_of(kind: WatchKind) -> WatcherType:
+    return WatcherType.CHILDREN if kind is WatchKind.CHILD else WatcherType.DATA
 
 
 def _add_to_packet(packet: SetWatches2, kind: WatchKind, path: str) -> None:
