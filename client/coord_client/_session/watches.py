@@ -136,10 +136,9 @@ class Watch:
         """
         if self._loop is not None:
             self._loop.require()
-        is_over = self._event is not None or self._failure is not None or self._is_cancelled
         if self._fired is None:
             self._fired = new_event()
-        if is_over:
+        if self._is_over:
             self._fired.set()
             timeout = None
 
@@ -183,11 +182,17 @@ class Watch:
 
     def cancel(self) -> None:
         """Stop waiting for the change. The client removes the server's watch unless another `Watch` shares it."""
+        if self._loop is not None and not self._is_over:
+            self._loop.require()
         self._is_cancelled = True
         self._callbacks = []
         self._wake()
         if self._disarm is not None:
             self._disarm(self)
+
+    @property
+    def _is_over(self) -> bool:
+        return self._event is not None or self._failure is not None or self._is_cancelled
 
     def _fire(self, event: WatchEvent) -> None:
         """Report the event to the waiting task and to the callbacks."""

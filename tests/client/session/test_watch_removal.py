@@ -379,3 +379,16 @@ async def test_removal_above_the_size_limit_does_not_break_the_connection() -> N
         await settle()
 
         assert server.links[0].is_open
+
+
+@on_both_backends
+async def test_cancel_from_another_thread_is_refused_and_changes_nothing() -> None:
+    async with client_of(InlineServer()) as client:
+        _, watch = await client.exists_and_watch("/a")
+
+        with pytest.raises(RuntimeError, match="belongs to another event loop"):
+            await anyio.to_thread.run_sync(watch.cancel)
+
+        await client.create("/a")
+        assert watch.has_fired
+        await anyio.to_thread.run_sync(watch.cancel)  # a watch that has ended needs no event loop
