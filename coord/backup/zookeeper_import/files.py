@@ -101,9 +101,11 @@ class ServerFiles:
                 f"{self.directory} has no snapshot, and no log with the first transaction: name the dataDir from"
                 f" zoo.cfg, and a dataLogDir with --log-dir. If the directories are right, {REMEDY}"
             )
-        if not self._logs and logs is None:
+        # Any other directory without logs is probably the wrong one, such as a new volume with a mistyped name.
+        accepts_snapshot_alone = logs is not None and self.log_directory.resolve() == self.directory.resolve()
+        if not self._logs and not accepts_snapshot_alone:
             raise BootstrapError(
-                f"{self.directory} has no log: name the server's dataLogDir with --log-dir. To migrate only the "
+                f"{self.log_directory} has no log: name the server's dataLogDir with --log-dir. To migrate only the "
                 f"snapshot, give --log-dir {self.directory}"
             )
 

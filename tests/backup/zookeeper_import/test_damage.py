@@ -202,11 +202,29 @@ def test_logs_are_read_from_the_log_directory(tmp_path: Path) -> None:
     logs = tmp_path / "logs"
     logs.mkdir()
     written(tmp_path, {"snapshot.1": snapshot().finished(), "log.1": log_file(creating(1))})
-    assert "has no log" in read(tmp_path, logs).warnings[0]
 
     found = read(tmp_path, written(logs, {"log.2": log_file(creating(2))}))
 
     assert (found.zxid, found.warnings) == (2, [])
+
+
+@pytest.mark.parametrize("subdirectory", ["", "version-2"])
+def test_log_directory_without_logs_is_refused(tmp_path: Path, subdirectory: str) -> None:
+    """Docker mounts a new, empty volume if a volume's name is mistyped."""
+    logs = tmp_path / "logs"
+    (logs / subdirectory).mkdir(parents=True)
+    written(tmp_path, {"snapshot.1": snapshot().finished()})
+
+    with pytest.raises(BootstrapError, match=r"logs(/version-2)? has no log: name the server's dataLogDir"):
+        read(tmp_path, logs)
+
+
+def test_snapshot_alone_is_read_if_its_directory_is_named_as_log_directory(tmp_path: Path) -> None:
+    written(tmp_path, {"snapshot.1": snapshot().finished()})
+
+    found = read(tmp_path, tmp_path / ".." / tmp_path.name)
+
+    assert "writes after the snapshot are not imported" in found.warnings[0]
 
 
 @pytest.mark.parametrize(
