@@ -18,7 +18,7 @@ from typing import Any, Final, NoReturn
 import anyio
 import pytest
 
-from coord_client import Client, ConnectionLost, Grant, Item, stop_on_signals, sync
+from coord_client import Client, ConnectionLost, Grant, Item, Partition, stop_on_signals, sync
 from coord_client._signals import ERROR_TIME
 from tests.client.backends import on_asyncio, on_both_backends
 from tests.client.inline_server import InlineServer
@@ -256,6 +256,29 @@ async def test_exit_code_of_a_job_passes_a_finally_clause_on_trio() -> None:
                 await client.queue("/jobs").run(job)
             finally:
                 await anyio.sleep(0.05)
+
+
+@pytest.mark.parametrize("has_signal", [True, False])
+@on_both_backends
+async def test_exit_code_of_a_partition_is_raised_after_the_other_partitions_have_stopped(*, has_signal: bool) -> None:
+    saved = []
+
+    async def work(partition: Partition[int]) -> None:
+        if partition.id == 0:
+            await anyio.sleep(1)
+            if has_signal:
+                terminate()
+                await partition.wait_for_stop()
+            sys.exit(3)
+        await partition.wait_for_stop()
+        await anyio.sleep(2 * ERROR_TIME)
+        saved.append(partition.id)
+
+    with pytest.raises(SystemExit, match="3"):
+        async with worker() as client:
+            await client.partitions("/group", range(2)).run(work)
+
+    assert saved == [1]
 
 
 @on_asyncio

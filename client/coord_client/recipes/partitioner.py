@@ -145,12 +145,16 @@ class Partitioner(Generic[Id]):
     async def _take_part(self, work: Callable[[Partition[Id]], Awaitable[object]], _: Runner) -> NoReturn:
         """Work as a member of the group until this call is cancelled. This is the loop of `run` and `running`."""
         require_margin(self._client, self._margin)  # before this worker takes partitions from the other workers
+        tasks = anyio.create_task_group()
+        share = _Share(tasks, partial(self._own_partition, work))
         try:
-            async with anyio.create_task_group() as tasks:
-                share = _Share(tasks, partial(self._own_partition, work))
+            async with tasks:
                 self._join(tasks, share)
         except ExceptionGroup as group:
             raise group.exceptions[0] from None
+        finally:
+            if share.exit_request is not None:
+                raise share.exit_request
         raise AssertionError("the tasks do not return")
 
     def _join(self, tasks: TaskGroup, share: "_Share[Id]") -> None:
@@ -279,6 +283,8 @@ class _Share(Generic[Id]):
         self._tasks = tasks
         self._own_partition: Callable[[Id], Awaitable[None]] = own_partition
         self._scopes: dict[Id, anyio.CancelScope] = {}
+        self.exit_request: SystemExit | None = None
+        """The first `SystemExit` of a partition's function. It stops all tasks, and the worker raises it after them."""
 
     def update(self, partitions: Sequence[Id]) -> None:
         """Start and stop tasks, so that exactly these `partitions` have one."""
@@ -294,8 +300,12 @@ class _Share(Generic[Id]):
                 self._tasks.start_soon(self._run, partition, scope)
 
     async def _run(self, partition: Id, scope: anyio.CancelScope) -> None:
-        with scope:
-            await self._own_partition(partition)
+        try:
+            with scope:
+                await self._own_partition(partition)
+        except SystemExit as error:  # trio would wrap it in a group, and asyncio would stop the event loop at once
+            self.exit_request = self.exit_request or error
+            self._tasks.cancel_scope.cancel()
 
 
 class _ListName(NamedTuple):
