@@ -150,8 +150,11 @@ class Partitioner(Generic[Id]):
         try:
             async with tasks:
                 self._join(tasks, share)
-        except ExceptionGroup as group:
-            raise group.exceptions[0] from None
+        except BaseExceptionGroup as group:
+            errors = group.split(anyio.get_cancelled_exc_class())[1]  # during a stop, trio adds its cancellations
+            if not isinstance(errors, ExceptionGroup):
+                raise
+            raise errors.exceptions[0] from None
         finally:
             if share.exit_request is not None:
                 raise share.exit_request
