@@ -466,7 +466,8 @@ class Links:
                 if link_seconds >= LASTING_SECONDS:
                     attempts.pause = FIRST_PAUSE
                 return {}
-            except (LinkRefused, trio.TooSlowError, OSError, trio.BrokenResourceError) as error:
+            except (LinkRefused, trio.TooSlowError, OSError, trio.BrokenResourceError, UnicodeError) as error:
+                # `getaddrinfo` raises `UnicodeError` for some zones of IPv6 addresses, such as "fe80::1%eth0..5".
                 failures["" if ip == host else f"{ip}: "] = _classify_error(error)
         return failures
 

@@ -282,7 +282,9 @@ async def test_new_address_is_used_for_next_dial(journal: Journal) -> None:
         assert (await moved.next_link()).member == ONE
 
 
-@pytest.mark.parametrize("typo", [f"{HOST}:1", "unknown.invalid:2281", "", "db2", "db2:x", f"{HOST}:70000", "a..b:1"])
+@pytest.mark.parametrize(
+    "typo", [f"{HOST}:1", "unknown.invalid:2281", "", "db2", "db2:x", f"{HOST}:70000", "a..b:1", "[fe80::1%eth0..5]:1"]
+)
 async def test_other_side_dials_if_address_is_wrong(
     typo: str, journal: Journal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
