@@ -52,6 +52,26 @@ async def test_server_records_changes_once_across_a_restart(file: Path, tmp_path
     assert not file.stat().st_mode & 0o007
 
 
+@pytest.mark.ci
+async def test_end_of_a_session_is_recorded_after_the_clock_was_set_back(
+    file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The machine boots with a clock that is an hour ahead, and corrects it after the server has started."""
+    settings = Settings(data=tmp_path / "data", client=Address("127.0.0.1", 0), audit_log=file)
+    real_time = time.time
+
+    async def end_a_session(server: RunningServer) -> None:
+        monkeypatch.setattr(time, "time", real_time)
+        async with connect(str(server.address)) as client:
+            await client.create("/a", ephemeral=True)
+
+    await serve(settings, end_a_session)
+    monkeypatch.setattr(time, "time", lambda: real_time() + 3600)
+    await serve(settings, end_a_session)
+
+    assert column(file, "operation") == ["create", "session_closed"] * 2
+
+
 def test_record_is_one_line_after_a_crash_and_with_hostile_text(file: Path) -> None:
     file.write_text('{"unfinished')
     path = '/"}\n{"result": "ok"}\r\x1b[2J\x7f\x85\u2028\u202e'
