@@ -2,6 +2,7 @@
 
 import inspect
 from collections.abc import AsyncIterable, Iterator
+from contextlib import AbstractAsyncContextManager
 from typing import Any, Final
 
 import pytest
@@ -64,6 +65,8 @@ def test_frameworks_do_not_take_an_object_for_threads_for_an_async_one(threads: 
     with threads.watch("/a") as events:
         assert not inspect.isawaitable(threads)
         assert not isinstance(events, AsyncIterable)
+    for each in threads, threads.lock("/a"):
+        assert not isinstance(each, AbstractAsyncContextManager)
 
 
 async def do_nothing(_: object) -> None:
