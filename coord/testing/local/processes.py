@@ -36,6 +36,7 @@ async def open_process_group() -> AsyncIterator[int]:
     try:
         yield watchdog.pid
     finally:
+        watchdog.kill()  # it ignores SIGTERM if this process does
         await end([watchdog])
 
 
