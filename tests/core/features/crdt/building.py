@@ -1,6 +1,8 @@
-"""A state machine with the CRDT subtree /m, and the requests that the SDK sends for CRDT znodes."""
+"""A state machine with the CRDT subtree /m, deltas, and the requests that the SDK sends for CRDT znodes."""
 
 from coord.core.state.log.feature_levels import LATEST_FEATURE_LEVEL
+from coord.core.state.subtrees.crdt.delta import Addition, Additions, Delta, DeltaChanges, DeltaId
+from coord.core.state.subtrees.crdt.entries import Sum
 from coord_protocol.extensions import CrdtRequest
 from coord_protocol.policies import POLICY_PATH, DataType
 from tests.core.state import make
@@ -18,6 +20,22 @@ def world_of(type_: DataType) -> MachineWorld:
     client.create(POLICY_PATH)
     client.create(f"{POLICY_PATH}/m", f"kind=crdt type={type_.value}".encode())
     return world
+
+
+def counter_delta(id_: DeltaId, changes: dict[int, int], client: bytes = b"client") -> Delta:
+    """Return a delta with a client's unacknowledged additions to /m. `changes` has their amounts by their numbers."""
+    additions = {
+        number: Addition("/m", change, writes=count, version=count)
+        for count, (number, change) in enumerate(changes.items(), 1)
+    }
+    added = sum(change for change in changes.values() if change > 0)
+    entry = Sum(len(changes), added, subtracted=added - sum(changes.values()))
+    return Delta(id_, {"/m": entry}, {client: Additions(min(changes), additions)})
+
+
+def changes_of(delta: Delta) -> DeltaChanges:
+    """Return a whole delta as another member receives it."""
+    return DeltaChanges(delta.id, {path: (one.writes, one) for path, one in delta.entries.items()}, delta.additions)
 
 
 def sdk_read(path: str) -> CrdtRequest:
