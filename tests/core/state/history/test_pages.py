@@ -1,0 +1,179 @@
+"""Which changes a request for the history selects, and when it reports a gap."""
+
+from typing import Any
+
+import pytest
+
+from coord.core.frontend.handlers import changes
+from coord_protocol.errors import Code
+from coord_protocol.extensions import (
+    ChangesPage,
+    HistoryPage,
+    HistoryScope,
+    ReadChangesRequest,
+    ReadHistoryRequest,
+)
+from coord_protocol.records import ACL, Permission
+from coord_protocol.requests import CreateMode, OpCode
+from tests.core.crdt_subtrees import crdt_world
+from tests.core.state.history.reading import User, small_world
+from tests.core.world import Answer, World
+
+OTHER_ADDRESS = (ACL(Permission.ALL, "ip", "10.9.9.9"),)
+
+
+def query(user: User, path: str = "/a", scope: int = HistoryScope.SUBTREE, **fields: Any) -> Answer:
+    unlimited = {"before": 2**62, "skip": 0, "since_zxid": 0, "since_ms": 0, "until_ms": 0, "max_data_bytes": -1}
+    arguments: dict[str, Any] = {"only_ephemeral": False, **unlimited, **fields}
+    return user.client.ask(OpCode.READ_HISTORY, ReadHistoryRequest(path, scope, **arguments))
+
+
+def page_of(answer: Answer) -> HistoryPage:
+    assert answer.code == Code.OK
+    return HistoryPage.decode(answer.body)
+
+
+def values_of(answer: Answer) -> list[bytes | None]:
+    """Return the new values in a page, the oldest first."""
+    return [version.data for change in page_of(answer).changes[::-1] for version in change.new_znode]
+
+
+def resume(user: User, after: int, path: str = "/a", *, skip: int = 0, is_recursive: bool = True) -> Answer:
+    return user.client.ask(OpCode.READ_CHANGES, ReadChangesRequest(path, is_recursive, after, skip, watch=False))
+
+
+def erase(world: World) -> int:
+    """Erase the history, and return the zxid after which it begins again."""
+    User(world, is_operator=True).do(OpCode.ERASE_HISTORY)
+    return world.leader.status().history.zxid
+
+
+@pytest.mark.parametrize(
+    ("scope", "values"),
+    [(HistoryScope.ZNODE, [b"a"]), (HistoryScope.CHILDREN, [b"a", b"b"]), (HistoryScope.SUBTREE, [b"a", b"b", b"c"])],
+)
+def test_scope_has_no_sibling_whose_name_begins_alike(scope: HistoryScope, values: list[bytes]) -> None:
+    user = User(World())
+    for path in "/a", "/ax", "/a/b", "/a/b/c":
+        user.create(path, path[-1].encode())
+
+    assert values_of(query(user, scope=scope)) == values
+
+
+def test_query_selects_the_changes_after_its_start_and_up_to_its_end() -> None:
+    world = World()
+    user = User(world)
+    for path in "/a", "/a/1", "/a/2", "/a/3":
+        world.pass_time(0.01)
+        user.create(path, path[-1].encode())
+    _, last, first, _ = page_of(query(user)).changes
+
+    assert values_of(query(user, since_ms=first.time_ms, until_ms=last.time_ms)) == [b"2"]
+    assert values_of(query(user, since_zxid=first.zxid, before=last.zxid)) == [b"2"]
+
+
+def test_query_can_leave_out_persistent_znodes_and_the_ends_of_values() -> None:
+    user = User(World())
+    user.create("/a", b"persistent")
+    user.create("/a/b", b"ephemeral", flags=CreateMode.EPHEMERAL)
+
+    assert values_of(query(user, only_ephemeral=True)) == [b"ephemeral"]
+    assert values_of(query(user, max_data_bytes=3)) == [b"per", b"eph"]
+    assert values_of(query(user, max_data_bytes=0)) == [b"", b""]
+
+
+def test_query_reports_a_gap_exactly_if_it_reaches_before_the_history() -> None:
+    world = World()
+    user = User(world)
+    zxid = erase(world)
+    start_ms = world.leader.machine.time_ms
+    world.pass_time(0.01)
+    user.create("/a")
+
+    assert [page_of(query(user, since_zxid=since)).has_gap for since in (zxid - 1, zxid)] == [True, False]
+    assert [page_of(query(user, since_ms=since)).has_gap for since in (start_ms - 1, start_ms)] == [True, False]
+    assert page_of(query(user, before=zxid - 1, since_ms=start_ms)).has_gap
+
+
+def test_watch_resumes_from_the_start_of_the_history_and_not_from_before_it() -> None:
+    world = World()
+    user = User(world)
+    zxid = erase(world)
+    user.create("/a")
+
+    assert [change.path for change in ChangesPage.decode(resume(user, zxid).body).changes] == ["/a"]
+    assert resume(user, zxid - 1).code == Code.HISTORY_COMPACTED
+
+
+def test_watch_that_comes_from_a_member_that_is_ahead_keeps_its_position() -> None:
+    page = ChangesPage.decode(resume(User(World()), after=1000, skip=2).body)
+
+    assert (page.after, page.skip, page.has_more) == (1000, 2, False)
+
+
+@pytest.mark.parametrize(
+    ("change", "path"),
+    [
+        ("write", "/a"),
+        ("deletion", "/a"),
+        ("deletion", "/a/b/c"),
+        ("closed descendant", "/a"),
+        ("closed ancestor", "/a/b/missing"),
+        ("large subtree", "/a"),
+    ],
+)
+def test_watch_from_before_the_history_ends_unless_readable_znodes_prove_that_it_has_missed_nothing(
+    change: str, path: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world = World()
+    user = User(world)
+    for each in "/a", "/a/b", "/a/b/c":
+        user.create(each)
+    after = world.leader.machine.applied_index
+    erase(world)
+    assert ChangesPage.decode(resume(user, after, path).body).is_partial
+
+    if change == "write":
+        user.set("/a/b/c", b"")
+    elif change == "deletion":
+        user.delete("/a/b/c")
+    elif change == "large subtree":
+        monkeypatch.setattr(changes, "MAX_COMPARED_ZNODES", 2)
+    else:
+        user.set_acl("/a/b", OTHER_ADDRESS)
+
+    assert resume(user, after, path).code == Code.HISTORY_COMPACTED
+
+
+def test_page_of_a_crdt_subtree_is_partial() -> None:
+    user = User(crdt_world("counter", size=1))
+
+    assert [ChangesPage.decode(resume(user, 0, path).body).is_partial for path in ("/m", "/plain")] == [True, False]
+
+
+def test_page_that_skips_files_continues_after_the_last_skipped_file(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(changes, "MAX_SKIPPED_FILES", 2)
+    user = User(small_world())
+    user.create("/a", b"0")
+    for value in b"1", b"2":
+        user.count(f"/busy-{value.decode()}", 150)
+        user.set("/a", value)
+
+    assert user.past("/a").values == [data for _, data in user.watched("/a")] == [b"0", b"1", b"2"]
+
+
+def test_acl_in_the_history_hides_its_digests_from_readers() -> None:
+    world = World()
+    user = User(world)
+    user.create("/a", acl=(ACL(Permission.READ, "world", "anyone"), ACL(Permission.ALL, "digest", "ann:c2VjcmV0")))
+
+    assert b"c2VjcmV0" not in query(user).body
+    assert b"c2VjcmV0" in query(User(world, is_operator=True)).body
+
+
+def test_invalid_request_is_refused() -> None:
+    user = User(World())
+
+    answers = query(user, "a"), query(user, scope=9), query(user, skip=-1), resume(user, 0, "a"), resume(user, -1)
+
+    assert {answer.code for answer in answers} == {Code.BAD_ARGUMENTS}
