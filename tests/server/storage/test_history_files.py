@@ -3,7 +3,7 @@
 from coord.core.replica.disk_requests import HistoryFile, ReadHistory, WriteHistory
 from coord.server.storage.history_files import HistoryFiles
 from coord_protocol.requests import OpCode
-from tests.core.state.history.reading import FIRST, User, cluster_of, small_world
+from tests.core.state.history.reading import FIRST, User, cluster_of, end_file, files_of, small_world
 from tests.server.storage.simulated import SimulatedFiles, call_numbers, nothing
 
 
@@ -30,3 +30,29 @@ def test_disk_confirms_a_file_and_its_removal_only_when_they_are_durable() -> No
     assert HistoryFiles(files.after_crash(nothing), index, cluster).read(ReadHistory(head)).body == file.body
     assert history.write(WriteHistory([head], None)).is_stored
     assert HistoryFiles(files.after_crash(nothing), index, cluster).heads == []
+
+
+def test_disk_confirms_a_thinned_file_only_when_it_is_durable() -> None:
+    world = small_world()
+    User(world).create("/a", bytes(1000))
+    end_file(world)
+    (head,) = world.leader.machine.history.files
+    files = SimulatedFiles()
+    history = HistoryFiles(files, 0, head.cluster)
+    history.write(WriteHistory([], HistoryFile(head, world.disks[FIRST].history.read(ReadHistory(head)).body or b"")))
+
+    thinned = history.write(WriteHistory([], None, [head])).thinned
+
+    assert thinned != head
+    assert HistoryFiles(files.after_crash(nothing), head.end.zxid, head.cluster).heads == [thinned]
+
+
+def test_start_removes_a_thinned_file_that_was_not_renamed_yet() -> None:
+    world = small_world()
+    User(world).create("/a")
+    end_file(world)
+    (head,) = world.leader.machine.history.files
+    files_of(world).rename(head.name, "unfinished.changes")
+
+    assert HistoryFiles(world.disks[FIRST].directory, head.end.zxid, head.cluster).heads == []
+    assert files_of(world).names() == []

@@ -6,7 +6,17 @@ from coord.core.raft.types import MemberId
 from coord.core.replica.inputs import FromPeer
 from coord.core.replica.messages import ChainReport
 from coord.core.state.subtrees.chain import START_MS, Chain, LeaseRequest, ReadLease
-from tests.core.features.chain.world import chain_world, send_set, start
+from coord_protocol.errors import Code
+from tests.core.features.chain.world import (
+    LEASE_ENDS,
+    chain_world,
+    has_entries,
+    lose,
+    send_get,
+    send_set,
+    start,
+    take_code,
+)
 from tests.core.state.world import MachineWorld
 
 
@@ -118,3 +128,17 @@ def test_report_does_not_make_future_writes_stable() -> None:
     world.settle()
 
     assert not head.frames
+
+
+def test_member_that_cannot_catch_up_sends_its_readers_away_after_the_end_of_its_lease() -> None:
+    world, (head, _, tail) = start()
+    world.stalled.add(tail.member)
+    send_set(head, b"the disk has work")
+    world.settle()
+    lose(world, lambda sender, receiver, message: receiver == tail.member and has_entries(message))
+    world.pass_time(LEASE_ENDS, step=0.1)
+
+    send_get(tail)
+    world.settle()
+
+    assert (take_code(tail), tail.is_closed) == (Code.CONNECTION_LOSS, True)

@@ -7,6 +7,7 @@ from coord.core.features.crdt.deltas import AdditionId, DeltaStore, UnmergedDelt
 from coord.core.features.notifier import Notifier
 from coord.core.state.subtrees.crdt.delta import MAX_UNACKNOWLEDGED, Delta, DeltaChanges, DeltaId
 from coord.core.state.subtrees.crdt.entries import Element, Sum, Unsupported
+from coord.core.state.znodes import watches
 from coord.core.state.znodes.acl import CLOSED
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code
@@ -228,6 +229,15 @@ def test_addition_is_shown_once_after_the_merge_of_a_copy_that_never_arrived(mem
     assert member.znode().data == b"5"
 
 
+def test_repeated_addition_is_shown_after_a_merge_that_lacks_its_other_copy(member: Member) -> None:
+    for id_ in OTHER, THIRD:
+        member.receive(counter_delta(id_, {1: 5}))
+
+    member.merge(Delta(OTHER, {"/m/a": PLUS_ONE}))
+
+    assert member.znode().data == b"5"
+
+
 def test_new_state_does_not_subtract_a_repeated_addition_twice(member: Member) -> None:
     for id_ in OTHER, THIRD:
         member.receive(counter_delta(id_, {1: 5}))
@@ -334,6 +344,17 @@ def test_merge_wakes_a_watch_that_resumes(member: Member) -> None:
     member.merge(member.store.seal())
 
     assert len(client.frames) == 1
+
+
+def test_all_events_of_an_unmerged_write_are_sent_although_they_take_several_steps(
+    member: Member, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(watches, "MAX_EVENTS_PER_STEP", 1)
+    watchers = member.watcher(), member.watcher()
+
+    member.add("/m")
+
+    assert [take_events(watcher) for watcher in watchers] == [[(EventType.DATA_CHANGED, "/m")]] * 2
 
 
 def test_watch_reports_no_unmerged_change_that_the_client_may_not_read(member: Member) -> None:

@@ -92,6 +92,18 @@ def test_part_after_a_gap_is_not_acknowledged(talk: Conversation) -> None:
     assert talk.sent[-1].acknowledged == [(ORPHAN, 1)]
 
 
+def test_part_of_an_unfinished_copy_is_acknowledged_without_a_pause(talk: Conversation) -> None:
+    talk.say(talk.first, part(0, "a"), has=2)
+
+    assert [message.acknowledged for message in talk.sent] == [[(ORPHAN, 1)]]
+
+
+def test_part_with_one_invalid_path_is_not_stored(talk: Conversation) -> None:
+    talk.say(talk.first, part(0, "a", ".."), has=2)
+
+    assert talk.store.unmerged == {}
+
+
 def test_copy_of_a_new_process_is_read_from_its_beginning(talk: Conversation) -> None:
     talk.say(talk.first, part(0, "a"), has=1)
 
@@ -173,6 +185,18 @@ def test_next_part_follows_an_acknowledgement_without_a_pause(
     talk.say(talk.first, acknowledged=[(ORPHAN, 2)])
 
     assert talk.take_sent_paths() == ["/m/c"]
+
+
+def test_message_has_a_limited_number_of_changes_of_the_oldest_deltas(
+    talk: Conversation, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(exchange, "MAX_PART_CHANGES", 3)
+    for number in 3, 2, 1:
+        talk.store.add(part(0, f"a{number}", f"b{number}", id_=ORPHAN._replace(number=number)).changes)
+
+    talk.wait()
+
+    assert talk.take_sent_paths() == ["/m/a1", "/m/b1", "/m/a2"]
 
 
 def test_long_message_is_repeated_only_after_the_answer_to_a_later_message(talk: Conversation) -> None:

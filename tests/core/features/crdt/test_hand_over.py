@@ -2,7 +2,10 @@
 
 import pytest
 
+from coord.core.features.crdt.deltas import DeltaStore
 from coord.core.features.crdt.exchange import Exchange
+from coord.core.features.notifier import Notifier
+from coord.core.raft.log import COMMITTED
 from coord.core.raft.types import MemberId
 from coord.core.replica.inputs import DiskSpaceChanged
 from coord.core.replica.messages import Deltas
@@ -69,6 +72,17 @@ def test_unmerged_writes_of_another_subtree_do_not_delay_the_end_of_a_policy() -
     assert client.delete(policy_path("/other")).code == Code.OK
 
 
+def test_hand_over_waits_for_the_writes_of_each_closed_subtree() -> None:
+    world, client, (holder, _) = start()
+    hold_unmerged_write(world, holder)
+    assert client.create("/other").code == client.create(policy_path("/other"), CLOSED).code == Code.OK
+
+    assert write(client, CLOSED, POLICY) == Code.OK
+    wait(world)
+
+    assert client.delete(POLICY).code == Code.NOT_EMPTY
+
+
 def test_subtree_that_is_closed_again_needs_a_new_hand_over() -> None:
     world, client, (away, _) = start()
     for policy in CLOSED, OPEN:
@@ -97,16 +111,20 @@ def test_hand_over_waits_for_the_disk_of_the_member() -> None:
     assert client.delete(POLICY).code == Code.NOT_EMPTY
 
 
-def test_hand_over_stores_the_commit_index_although_the_log_has_nothing_to_write() -> None:
+@pytest.mark.parametrize("missing_entries", [0, 1])
+def test_new_process_stores_the_commit_index_for_a_hand_over_after_it_has_replayed_its_log(
+    missing_entries: int,
+) -> None:
     world, client, _ = start(size=1)
     assert write(client, CLOSED, POLICY) == Code.OK
     wait(world)
     replica = world.leader
     assert not replica.raft.log.has_unsaved()
+    stored = {COMMITTED: (replica.machine.applied_index + missing_entries).to_bytes(8)}
 
-    Exchange(replica.context, world.parts[replica.member].deltas).tick(world.now)  # a new process hands over again
+    Exchange(replica.context, DeltaStore(replica.context, Notifier(replica.machine), stored)).tick(world.now)
 
-    assert replica.raft.log.has_unsaved()
+    assert replica.raft.log.has_unsaved() == (not missing_entries)
 
 
 @pytest.mark.parametrize("is_forced", [False, True])

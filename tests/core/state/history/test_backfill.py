@@ -1,5 +1,6 @@
 """A member copies its missing files from the other members, and finds its files again after a restart."""
 
+import errno
 from dataclasses import replace
 
 import pytest
@@ -7,7 +8,7 @@ from msgspec import msgpack
 
 from coord.core.assembly import build_server
 from coord.core.config import HistorySettings
-from coord.core.features.archive import backfill
+from coord.core.features.archive import archive, backfill
 from coord.core.raft.stored import Stored
 from coord.core.raft.types import HardState, MemberId
 from coord.core.replica.disk_requests import WriteHistory
@@ -19,7 +20,7 @@ from coord_protocol.errors import Code
 from coord_protocol.extensions import ChangesPage, ReadChangesRequest
 from coord_protocol.requests import OpCode
 from tests.core.features.chain.world import heal, intercept, lose
-from tests.core.state.history.reading import FIRST, User, cluster_of, files_of, small_world, stall
+from tests.core.state.history.reading import FIRST, User, cluster_of, failing, files_of, small_world, stall
 from tests.core.world import World
 
 SECOND, THIRD = MemberId(2), MemberId(3)
@@ -111,6 +112,19 @@ def test_watch_waits_for_a_copy_only_for_a_limited_time(monkeypatch: pytest.Monk
     assert copy_of(world) is HistoryCopy.STALLED
 
 
+def test_copy_begins_again_if_the_disk_has_refused_a_copied_file(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(archive, "CHECK_INTERVAL", 0.5)
+    world, _ = with_files()
+    with monkeypatch.context() as patch:
+        patch.setattr(files_of(world), "sync", failing(errno.EIO))
+        lose_file(world)
+
+    User(world).count("/later", 50)  # the disk works again
+    world.pass_time(backfill.FETCH_TIMEOUT + 1.0, step=0.1)
+
+    assert world.replicas[FIRST].machine.history.start == (0, 0)
+
+
 def test_late_copy_does_not_bring_erased_changes_back() -> None:
     world, _ = with_files()
     late: list[FromPeer] = []
@@ -158,23 +172,37 @@ def test_snapshot_is_not_completed_before_its_history_is_stored(monkeypatch: pyt
     assert world.disks[FIRST].files
 
 
-@pytest.mark.parametrize("is_turned_off", [False, True])
-def test_restarted_member_serves_its_files_or_removes_them_if_the_history_is_turned_off(is_turned_off: bool) -> None:
+def restart_from_snapshot(world: World, settings: HistorySettings) -> None:
+    """Restart a single server with its snapshot and the files of its history."""
+    disk, context = world.disks[FIRST], world.leader.context
+    ((snapshot, (_, content)),) = disk.files.items()
+    disk.history = HistoryFiles(disk.directory, snapshot.index, cluster_of(world))
+    config = replace(context.config, history=settings, raft=replace(context.config.raft, incarnation=2))
+    stored = Stored(HardState(snapshot.term, None), [], snapshot, snapshot)
+    parts = build_server(config, stored, world.now, context.environment, msgpack.decode(content), disk.history.heads)
+    world.replicas[FIRST] = parts.replica
+
+
+@pytest.mark.parametrize("wall_error_ms", [0, 10**10], ids=["right clock", "clock far ahead"])
+def test_restarted_member_serves_its_files(wall_error_ms: int) -> None:
     world = small_world()
     values = User(world).count("/a", 50)
     User(world, is_operator=True).do(OpCode.SNAPSHOT)
-    disk = world.disks[FIRST]
-    ((snapshot, (_, content)),) = disk.files.items()
-    disk.history = HistoryFiles(disk.directory, snapshot.index, cluster_of(world))
-    config = replace(world.leader.context.config, history=HistorySettings(max_bytes=0 if is_turned_off else 1 << 20))
-    config = replace(config, raft=replace(config.raft, incarnation=2))
-    stored = Stored(HardState(snapshot.term, None), [], snapshot, snapshot)
+    world.wall_error_ms = wall_error_ms
 
-    environment = world.leader.context.environment
-    parts = build_server(config, stored, world.now, environment, msgpack.decode(content), disk.history.heads)
-    world.replicas[FIRST] = parts.replica
-    world.pass_time(1.0, step=0.25)
+    restart_from_snapshot(world, HistorySettings())
+    world.pass_time(archive.CHECK_INTERVAL + 1, step=0.5)
 
     past = User(world).past("/a")
-    assert (past.values, past.has_gap) == (([], True) if is_turned_off else (values, False))
-    assert bool(files_of(world).names()) != is_turned_off
+    assert (past.values, past.has_gap) == (values, False)
+
+
+def test_member_that_restarts_with_the_history_turned_off_removes_its_files() -> None:
+    world = small_world()
+    User(world, is_operator=True).do(OpCode.SNAPSHOT)
+    assert files_of(world).names()
+
+    restart_from_snapshot(world, HistorySettings(max_bytes=0))
+    world.pass_time(1.0, step=0.5)
+
+    assert files_of(world).names() == []

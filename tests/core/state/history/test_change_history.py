@@ -23,7 +23,7 @@ from coord_protocol.records import ACL, EventType, Permission
 
 SECRET = bytes(SECRET_BYTES)
 OWNER = (ACL(Permission.ALL, "ip", "10.0.0.1"),)
-LONG_ACL = tuple(ACL(Permission.READ, "digest", f"{number}:{'x' * 800}") for number in range(30))
+LONG_ACL = tuple(ACL(Permission.READ, "digest", f"{number}:{'x' * 800}") for number in range(60))
 LARGE = bytes(MAX_SMALL_BYTES + 1)
 
 
@@ -235,6 +235,44 @@ def test_history_without_a_disk_keeps_the_newest_changes_within_its_memory(data:
     assert 10_000 < len(zxids) * (change_history.CHANGE_BYTES + len(data)) <= 20_000
 
 
+def test_restart_makes_all_memory_available_again() -> None:
+    history = ChangeHistory(memory_bytes=20_000)
+    for zxid in range(1, 40):
+        history.record(creation(zxid))
+
+    history.restart(40, 40)
+    for zxid in range(41, 60):
+        history.record(creation(zxid))
+
+    assert history.start == (40, 0)
+
+
+def test_backlog_is_thinned_again_after_the_disk_has_caught_up(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(change_history, "MAX_BACKLOG_BYTES", 40_000)
+    history = history_with(memory_bytes=5000)
+
+    for first in 31, 41, 51:
+        for zxid in range(first, first + 10):
+            history.record(creation(zxid, bytes(10_000)))
+        stored = replace(head(0, 0), start=history.stored_until, end=history.segments[-1].start)
+        history.on_written(stored, is_stored=True)
+
+    assert (history.start, len(history.files)) == ((30, 0), 3)
+
+
+@pytest.mark.parametrize(
+    ("after", "limit", "zxids"), [(30, 4, [31, 32, 33, 34]), (31, 3, [32, 33, 34]), (30, 3, None), (29, 9, None)]
+)
+def test_newest_rows_are_complete_or_missing(after: int, limit: int, zxids: list[int] | None) -> None:
+    history = history_with(memory_bytes=9000)
+    for zxid in range(31, 35):
+        history.record(creation(zxid))
+
+    rows = history.newest_rows(Position(after), limit)
+
+    assert (rows and sorted(row.zxid for row in rows)) == zxids
+
+
 def test_flush_within_a_transaction_ends_after_its_recorded_changes() -> None:
     history = history_with()
     for _ in range(2):
@@ -278,8 +316,8 @@ def test_file_has_each_change_with_its_large_values_and_its_acls() -> None:
 
 @pytest.mark.parametrize("place", ["memory", "file"])
 def test_dropped_parts_leave_the_lengths_of_values_and_closed_acls(place: str) -> None:
-    small = replace(creation(1, LARGE[1:]), access=Access(OWNER, ((1, LONG_ACL),)))
-    large = replace(creation(2, LARGE), access=Access(LONG_ACL, ((1, OWNER),)), replaced=(LARGE * 2, 1, 2, 3, 4, 5))
+    small = replace(creation(1, LARGE[1:]), access=Access(LONG_ACL, ((1, OWNER),)))
+    large = replace(creation(2, LARGE), access=Access(OWNER, ((1, LONG_ACL),)), replaced=(LARGE * 2, 1, 2, 3, 4, 5))
     segment = segment_of(small, large)
 
     if place == "memory":
@@ -288,8 +326,8 @@ def test_dropped_parts_leave_the_lengths_of_values_and_closed_acls(place: str) -
         (segment,) = decode_body(*merge_without_large_parts([head(0, 3)], [body_of(segment)]))
 
     small, large = segment.change(0), segment.change(1)
-    assert (small.data, small.acl, small.ancestor_acls) == (LARGE[1:], OWNER, ((1, DROPPED_ACL),))
-    assert (large.acl, large.ancestor_acls) == (DROPPED_ACL, ((1, OWNER),))
+    assert (small.data, small.acl, small.ancestor_acls) == (LARGE[1:], DROPPED_ACL, ((1, OWNER),))
+    assert (large.acl, large.ancestor_acls) == (OWNER, ((1, DROPPED_ACL),))
     assert [(one.data, one.stat.data_length) for one in (large.znode(), large.old_znode())] == [
         (None, len(LARGE)),
         (None, 2 * len(LARGE)),

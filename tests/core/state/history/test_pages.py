@@ -3,19 +3,28 @@
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from coord.core.frontend.handlers import changes
+from coord.core.state.history.changes import Access
+from coord.core.state.history.recorder import MAX_REPEATED_DATA_BYTES
+from coord.core.state.znodes.applications import record_of
+from coord.core.state.znodes.tree import CONFIG_PATH
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
+    DROPPED_ACL,
     ChangesPage,
     HistoryPage,
     HistoryScope,
+    RaiseSequenceRequest,
     ReadChangesRequest,
     ReadHistoryRequest,
 )
-from coord_protocol.records import ACL, Permission
+from coord_protocol.multi import encode_multi_request
+from coord_protocol.records import ACL, EventType, Permission
 from coord_protocol.requests import CreateMode, OpCode
 from tests.core.crdt_subtrees import crdt_world
+from tests.core.sdk_requests import acquire_lease
 from tests.core.state.history.reading import User, small_world
 from tests.core.world import Answer, World
 
@@ -177,3 +186,100 @@ def test_invalid_request_is_refused() -> None:
     answers = query(user, "a"), query(user, scope=9), query(user, skip=-1), resume(user, 0, "a"), resume(user, -1)
 
     assert {answer.code for answer in answers} == {Code.BAD_ARGUMENTS}
+
+
+def test_watch_without_recursion_reports_the_znode_and_its_list_of_children() -> None:
+    user = User(World())
+    for path in "/a", "/a/b", "/a/b/c":
+        user.create(path)
+        user.set(path, b"")
+    user.delete("/a/b/c", "/a/b")
+
+    page = ChangesPage.decode(resume(user, 0, is_recursive=False).body)
+
+    assert [(change.type, change.path) for change in page.changes] == [
+        (EventType.CREATED, "/a"),
+        (EventType.DATA_CHANGED, "/a"),
+        (EventType.CREATED, "/a/b"),
+        (EventType.DELETED, "/a/b"),
+    ]
+
+
+def test_page_ends_at_its_size_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(changes, "MAX_PAGE_BYTES", 1500)
+    user = User(World())
+    for path in "/a", "/a/b", "/a/c":
+        user.create(path, bytes(1000))
+
+    for page in ChangesPage.decode(resume(user, 0).body), page_of(query(user)):
+        assert (len(page.changes), page.has_more) == (2, True)
+
+
+def test_watch_from_before_a_restore_ends_although_its_znodes_look_unchanged() -> None:
+    """The restore may have undone changes that the client has seen. It creates the configuration's znode anew."""
+    world = World()
+    user, znodes = User(world), world.leader.machine.znodes
+    user.create("/a")
+    after = world.leader.machine.applied_index
+    znodes[CONFIG_PATH] = replace(znodes[CONFIG_PATH], czxid=erase(world))
+
+    assert resume(user, after).code == Code.HISTORY_COMPACTED
+
+
+def test_past_of_an_application_is_hidden_from_other_clients_although_its_acls_are_open() -> None:
+    world = World()
+    operator, stranger = User(world, is_operator=True), User(world)
+    operator.create("/shop", b"secret")
+    operator.create(record_of("shop"), b"CN=coord-app:shop.000000000001")
+
+    assert b"secret" not in stranger.past("/").values
+    assert ("/shop", b"secret") not in stranger.watched("/")
+
+
+def test_watch_passes_a_hidden_change_although_one_of_its_acls_was_dropped() -> None:
+    """An error would tell the client that the change exists."""
+    world = World()
+    user, operator = User(world), User(world, is_operator=True)
+    user.create("/a")
+    operator.create("/a/hidden", acl=OTHER_ADDRESS)
+    change = world.leader.machine.history.segments[-1].change(-1)
+    change.access = Access(OTHER_ADDRESS, ((len("/a"), DROPPED_ACL),))
+
+    page = ChangesPage.decode(resume(user, 0).body)
+
+    assert ([change.path for change in page.changes], page.is_partial) == (["/a"], True)
+
+
+def test_client_without_access_to_the_root_sees_only_its_own_name() -> None:
+    world = World()
+    ann, bob = User(world, name="ann"), User(world, name="bob")
+    ann.create("/a")
+    bob.set("/a", b"")
+
+    User(world, is_operator=True).set_acl("/", OTHER_ADDRESS)
+
+    assert [(one.author.kind, one.author.name) for one in ann.past("/a").changes] == [
+        ("session", "ann"),
+        ("session", ""),
+    ]
+
+
+def test_holder_of_a_lock_can_be_a_lease() -> None:
+    user = User(World())
+    lease = acquire_lease(user.client, "/lock", "job")
+
+    owner = user.past("/lock").changes[-1].owner
+
+    assert (owner.id, owner.kind, owner.name) == (lease, "lease", "job")
+
+
+@pytest.mark.parametrize(
+    ("length", "is_recorded"), [(MAX_REPEATED_DATA_BYTES, True), (MAX_REPEATED_DATA_BYTES + 1, False)]
+)
+def test_raised_sequence_repeats_only_short_data(length: int, is_recorded: bool) -> None:
+    user = User(World())
+    user.create("/a", bytes(length))
+
+    user.do(OpCode.MULTI, encode_multi_request([(OpCode.RAISE_SEQUENCE, RaiseSequenceRequest("/a", 9))]))
+
+    assert user.past("/a").values[-1] == (bytes(length) if is_recorded else None)

@@ -8,8 +8,7 @@ import pytest
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ChangesPage, ReadChangesRequest
 from coord_protocol.requests import OpCode
-from tests.core.state.history.reading import User, failing, files_of, small_world, stored_bytes
-from tests.core.world import World
+from tests.core.state.history.reading import User, end_file, failing, files_of, small_world, stored_bytes
 
 MAX_BYTES = 40_000
 
@@ -20,12 +19,6 @@ def create_large(user: User, parent: str = "", number: int = 12) -> list[bytes]:
     for name, value in enumerate(values):
         user.create(f"{parent}/{name}", value)
     return values
-
-
-def end_file(world: World) -> None:
-    machine = world.leader.machine
-    machine.history.flush(machine.applied_index, machine.time_ms)
-    world.settle()
 
 
 def test_oldest_large_values_give_way_and_their_changes_stay() -> None:
