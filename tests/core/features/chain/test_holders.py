@@ -6,18 +6,25 @@ from coord.core.raft.types import MemberId
 from coord.core.replica.inputs import FromPeer
 from coord.core.replica.messages import ChainReport
 from coord.core.state.subtrees.chain import START_MS, Chain, LeaseRequest, ReadLease
+from coord.core.state.znodes.acl import OPEN
 from coord_protocol.errors import Code
+from coord_protocol.policies import policy_path
+from coord_protocol.requests import CreateMode, CreateRequest, OpCode
 from tests.core.features.chain.world import (
     LEASE_ENDS,
     chain_world,
     has_entries,
     lose,
+    read,
     send_get,
     send_set,
     start,
     take_code,
 )
+from tests.core.membership import add_learner, change_members
 from tests.core.state.world import MachineWorld
+from tests.core.users import connected, create
+from tests.core.world import World
 
 
 def renew(chain: Chain, member: int, clock_ms: int, duration_ms: int = 1000) -> None:
@@ -142,3 +149,40 @@ def test_member_that_cannot_catch_up_sends_its_readers_away_after_the_end_of_its
     world.settle()
 
     assert (take_code(tail), tail.is_closed) == (Code.CONNECTION_LOSS, True)
+
+
+def test_member_answers_no_read_alone_from_the_end_of_its_lease_on() -> None:
+    world, (_, _, tail) = start()
+    world.partitioned.add(tail.member)
+    world.pass_time(world.parts[tail.member].chain.backend.lease_until - world.now, step=0.25)
+
+    send_get(tail)
+    world.settle()
+
+    assert not tail.frames
+
+
+def test_first_policy_waits_for_a_learner() -> None:
+    world = World(3)
+    world.partitioned.add(add_learner(world))
+    client = connected(world)
+    create(client, "/c")
+
+    client.request(OpCode.CREATE, CreateRequest(policy_path("/c"), b"kind=chain", OPEN, CreateMode.PERSISTENT))
+    world.pass_time(0.2, step=0.05)
+
+    assert not client.frames
+
+
+def test_write_waits_for_the_lease_of_a_member_that_was_removed() -> None:
+    """That member may not know of its removal."""
+    world, (head, _, tail) = start()
+    world.partitioned.add(tail.member)
+    change_members(world, joining=[], leaving=[tail.member])
+    world.pass_time(0.3, step=0.05)
+    assert tail.member not in world.leader.raft.configuration.members
+
+    send_set(head, b"new")
+    world.pass_time(0.1, step=0.05)
+
+    assert (read(tail), head.frames) == (b"old", [])

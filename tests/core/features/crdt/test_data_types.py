@@ -227,7 +227,6 @@ def test_hand_overs_survive_a_snapshot_and_count_as_far_as_the_oldest() -> None:
 
 
 def test_processes_of_a_member_with_the_same_incarnation_are_different_writers() -> None:
-    """An old copy of a disk repeats an incarnation."""
     starts = [(1, b"a"), (1, b"b"), (2, b"a")]
 
     assert len({DeltaId.first(member, 7, random).writer for member, random in starts}) == 3

@@ -1,12 +1,15 @@
 """The unmerged deltas of one member: on its disk, in its view, and in the parts that it sends."""
 
+from dataclasses import replace
+from random import Random
+
 import pytest
 
 from coord.core.features.crdt import deltas
 from coord.core.features.crdt.deltas import AdditionId, DeltaStore, UnmergedDelta, unmerged_paths
 from coord.core.features.notifier import Notifier
-from coord.core.state.subtrees.crdt.delta import MAX_UNACKNOWLEDGED, Delta, DeltaChanges, DeltaId
-from coord.core.state.subtrees.crdt.entries import Element, Sum, Unsupported
+from coord.core.state.subtrees.crdt.delta import MAX_UNACKNOWLEDGED, Addition, Delta, DeltaChanges, DeltaId
+from coord.core.state.subtrees.crdt.entries import Element, Sum, Text, Unsupported
 from coord.core.state.znodes import watches
 from coord.core.state.znodes.acl import CLOSED
 from coord.core.state.znodes.znode import Znode
@@ -21,7 +24,8 @@ from tests.core.state import make
 from tests.core.users import connected
 from tests.core.world import Client
 
-OTHER, THIRD = DeltaId(member=2, process=1, number=1), DeltaId(member=3, process=1, number=1)
+OTHER, THIRD = DeltaId(member=1, process=77, number=1), DeltaId(member=3, process=1, number=1)
+"""Deltas of an earlier process of the member, and of another member."""
 PLUS_ONE = Sum(writes=1, added=1, subtracted=0)
 
 
@@ -153,6 +157,25 @@ def test_next_delta_collects_writes_until_the_previous_delta_is_merged(member: M
     assert member.store.seal() is not None
 
 
+def test_record_of_an_addition_has_its_amount_and_its_place_in_the_entry_and_in_the_delta(member: Member) -> None:
+    for path in "/m/a", "/m/b":
+        member.add(path)
+
+    changes = member.store.prepare("/m/a", DataType.COUNTER, b"-5", {}, AdditionId(b"client", 7, first=7))
+
+    assert changes.additions[b"client"].unacknowledged == {7: Addition("/m/a", change=-5, writes=2, version=3)}
+
+
+def test_process_with_the_incarnation_of_an_earlier_process_is_another_writer(member: Member) -> None:
+    """An old copy of a disk repeats an incarnation."""
+    context, earlier = member.replica.context, member.store.own
+    context.environment = replace(context.environment, entropy=Random(0).randbytes)
+
+    member.restart()
+
+    assert member.store.own.writer != earlier.writer
+
+
 def test_only_unmerged_or_acknowledged_additions_of_the_same_client_are_repetitions(member: Member) -> None:
     member.receive(counter_delta(THIRD, {4: 1}, client=b"other"))
     member.add("/m", AdditionId(b"client", 3, first=2))
@@ -236,6 +259,18 @@ def test_repeated_addition_is_shown_after_a_merge_that_lacks_its_other_copy(memb
     member.merge(Delta(OTHER, {"/m/a": PLUS_ONE}))
 
     assert member.znode().data == b"5"
+
+
+def test_text_that_arrives_after_its_replacement_is_not_shown() -> None:
+    world = crdt_world("register", size=1)
+    store = world.parts[world.leader.member].deltas
+    old = Text(writes=1, writer=OTHER.writer, texts={OTHER.serial(1): "old"}, replaced={})
+    new = Text(writes=1, writer=THIRD.writer, texts={THIRD.serial(1): "new"}, replaced={OTHER.writer: OTHER.serial(1)})
+
+    for id_, text in (THIRD, new), (OTHER, old):
+        store.add(changes_of(Delta(id_, {"/m": text})))
+
+    assert store.view.value("/m").data == b"new"
 
 
 def test_new_state_does_not_subtract_a_repeated_addition_twice(member: Member) -> None:
@@ -357,12 +392,13 @@ def test_all_events_of_an_unmerged_write_are_sent_although_they_take_several_ste
     assert [take_events(watcher) for watcher in watchers] == [[(EventType.DATA_CHANGED, "/m")]] * 2
 
 
-def test_watch_reports_no_unmerged_change_that_the_client_may_not_read(member: Member) -> None:
+def test_watch_reports_no_change_that_the_client_may_not_read(member: Member) -> None:
     watcher = member.watcher()
     assert watcher.set_acl("/m", CLOSED).code == Code.OK
 
     for path in "/m", "/m/a", "/m/a":
         member.add(path)
+    member.merge(Delta(OTHER, {"/m": PLUS_ONE, "/m/b": PLUS_ONE}))
 
     assert take_events(watcher) == []
 

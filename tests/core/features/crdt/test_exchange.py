@@ -116,10 +116,11 @@ def test_orphan_is_merged_only_when_the_leader_has_read_each_whole_copy(talk: Co
     talk.say(talk.second)
     talk.say(talk.first, part(0, "a"), has=1)
     assert not talk.is_merged(), "the second follower has not reported its copy"
-    talk.say(talk.second, part(0, "a"), has=2)
-    assert not talk.is_merged(), "the second follower has another change"
+    talk.say(talk.first, has=2)
+    talk.say(talk.second, part(0, "a"), has=1)
+    assert not talk.is_merged(), "the first follower has got another change"
 
-    talk.say(talk.second, part(1, "b"), has=2)
+    talk.say(talk.first, part(1, "b"), has=2)
 
     assert talk.is_merged()
     assert list(talk.leader.machine.znodes["/m"].children or ()) == ["/m/a", "/m/b"]

@@ -14,11 +14,11 @@ from coord_protocol.errors import Code
 from coord_protocol.extensions import ChangeMembersRequest
 from coord_protocol.policies import policy_path
 from coord_protocol.requests import ANY_VERSION, OpCode
-from tests.core.crdt_subtrees import crdt_world, read_merged_values, write
+from tests.core.crdt_subtrees import crdt_world, read, read_merged_values, write
 from tests.core.features.chain.world import heal, lose
 from tests.core.features.crdt.building import changes_of, counter_delta
-from tests.core.membership import operator
-from tests.core.users import connected
+from tests.core.membership import add_learner, operator
+from tests.core.users import connected, create
 from tests.core.world import MEMBER_CHANGE_TIMEOUT, Client, World
 
 POLICY = policy_path("/m")
@@ -122,9 +122,14 @@ def test_new_process_stores_the_commit_index_for_a_hand_over_after_it_has_replay
     assert not replica.raft.log.has_unsaved()
     stored = {COMMITTED: (replica.machine.applied_index + missing_entries).to_bytes(8)}
 
-    Exchange(replica.context, DeltaStore(replica.context, Notifier(replica.machine), stored)).tick(world.now)
+    store = DeltaStore(replica.context, Notifier(replica.machine), stored)
+    store.on_new_state()  # a snapshot does not replace the missing entry
+    exchange, proposed = Exchange(replica.context, store), replica.context.command_queue.last_number
+    for _ in range(2):
+        exchange.tick(world.now)
 
     assert replica.raft.log.has_unsaved() == (not missing_entries)
+    assert replica.context.command_queue.last_number == proposed, "the hand-over waits for that write"
 
 
 @pytest.mark.parametrize("is_forced", [False, True])
@@ -182,6 +187,42 @@ def test_hand_over_for_a_removal_that_was_given_up_does_not_count_for_the_next_r
     wait(world, 0.8)
 
     assert world.leader.machine.members.knows(leaving)
+
+
+def test_learner_that_is_down_delays_merges_the_end_of_a_policy_and_its_own_removal() -> None:
+    """A learner accepts writes, and keeps copies, like a voter."""
+    world, client, _ = start()
+    learner = add_learner(world)
+    world.partitioned.add(learner)
+
+    assert write(client, CLOSED, POLICY) == Code.OK
+    wait(world)
+    world.parts[client.member].deltas.add(changes_of(counter_delta(DeltaId(learner, process=77, number=1), {1: 5})))
+    remove(client, learner)
+    wait(world, 0.8)
+
+    assert world.parts[client.member].deltas.unmerged
+    assert client.delete(POLICY).code == Code.NOT_EMPTY
+    assert world.leader.machine.members.knows(learner)
+
+
+def test_read_after_the_end_of_a_policy_shows_the_last_merge() -> None:
+    """The server caches the replies to reads of plain znodes."""
+    world = World()
+    client = connected(world)
+    create(client, "/m")
+    assert read(client) == read(client) == b""
+    create(client, POLICY, OPEN)
+    wait(world)
+
+    assert write(client, b"+1") == write(client, CLOSED, POLICY) == Code.OK
+    assert read(client) == b"1"
+    wait(world)
+    assert client.delete(POLICY).code == Code.OK
+
+    znode = world.leader.machine.znodes["/m"]
+    assert read(client) == b"1"
+    assert znode.mtime_ms > znode.ctime_ms
 
 
 @pytest.mark.parametrize("full", ["own disk", "other disks"])

@@ -7,12 +7,14 @@ import pytest
 from coord.core.features.crdt import deltas
 from coord.core.state.subtrees.crdt.delta import Delta, DeltaId
 from coord.core.state.subtrees.crdt.entries import Element
-from coord.core.state.znodes.acl import OPEN
+from coord.core.state.znodes.acl import CREATE, OPEN, READ
 from coord_protocol.errors import Code
 from coord_protocol.extensions import EXTENSIONS_VERSION, CrdtResponse
 from coord_protocol.numbering import FIRST_NUMBERED_XID, TRAILER, WriteNumber
+from coord_protocol.policies import DataType
+from coord_protocol.records import ACL
 from coord_protocol.requests import ANY_VERSION, CreateMode, CreateRequest, OpCode, SetDataRequest
-from tests.core.crdt_subtrees import crdt_world, read, write
+from tests.core.crdt_subtrees import ADD_ONE, crdt_world, read, write
 from tests.core.features.crdt.building import NOTHING_SEEN, changes_of, sdk_read, sdk_write
 from tests.core.users import connected, create
 from tests.core.world import Client
@@ -22,10 +24,17 @@ def client_of(type_: str) -> Client:
     return connected(crdt_world(type_, size=1), version=EXTENSIONS_VERSION)
 
 
-def send_numbered(client: Client, request: CreateRequest | SetDataRequest, *, is_sent_again: bool) -> None:
+def send_numbered(
+    client: Client,
+    request: CreateRequest | SetDataRequest,
+    *,
+    number: int = 1,
+    connection: int = 1,
+    is_sent_again: bool = False,
+) -> None:
     opcode = OpCode.CREATE if isinstance(request, CreateRequest) else OpCode.SET_DATA
-    number = WriteNumber(number=1, acknowledged=0, connection=1, is_sent_again=is_sent_again)
-    client.request(opcode, request.encode() + TRAILER.pack(*number), xid=FIRST_NUMBERED_XID)
+    trailer = WriteNumber(number, acknowledged=0, connection=connection, is_sent_again=is_sent_again)
+    client.request(opcode, request.encode() + TRAILER.pack(*trailer), xid=FIRST_NUMBERED_XID)
 
 
 @pytest.mark.parametrize(
@@ -52,6 +61,54 @@ def test_numbered_write_whose_first_copy_was_lost_is_applied(type_: str, data: b
     client.world.settle()
 
     assert (client.take().code, read(client)) == (Code.OK, b"7")
+
+
+@pytest.mark.parametrize("differs", ["session", "connection", "number"])
+def test_numbered_addition_is_not_taken_for_another_one(differs: str) -> None:
+    client = client_of("counter")
+    other = connected(client.world, version=EXTENSIONS_VERSION) if differs == "session" else client
+    send_numbered(other, ADD_ONE, number=1 + (differs == "number"), connection=1 + (differs == "connection"))
+    client.world.pass_time(0.05)
+    other.take()
+
+    send_numbered(client, ADD_ONE, is_sent_again=True)
+    client.world.pass_time(0.05)
+
+    assert (client.take().code, read(client)) == (Code.OK, b"2")
+
+
+def test_create_of_an_unmerged_znode_is_refused_only_when_the_disk_has_that_znode() -> None:
+    """The error tells the client that a set has its element."""
+    client = client_of("counter")
+    other = connected(client.world)
+    client.world.stalled.add(client.member)
+
+    for each in other, client:
+        each.request(OpCode.CREATE, CreateRequest("/m/a", b"+1", OPEN, CreateMode.PERSISTENT))
+        client.world.settle()
+
+    assert not client.frames
+    znode = client.world.parts[client.member].deltas.view.find("/m/a")
+    assert znode is not None
+    assert znode.data == b"1"
+
+
+def test_permission_to_create_allows_no_write_to_an_unmerged_znode() -> None:
+    client = client_of("counter")
+    assert client.set_acl("/m", (ACL(READ | CREATE, "world", "anyone"),)).code == Code.OK
+
+    for _ in range(2):
+        client.request(OpCode.CRDT, sdk_write("/m/a", b"+1"))
+    client.world.settle()
+
+    assert [client.take().code for _ in range(2)] == [Code.OK, Code.NO_AUTH]
+
+
+def test_sdk_cannot_write_to_a_znode_of_another_type_than_it_expects() -> None:
+    client, request = client_of("register"), sdk_write("/m", b"7")
+    request.type = DataType.MAXIMUM
+
+    assert (client.ask(OpCode.CRDT, request).code, read(client)) == (Code.EXTENSION_ERROR, b"")
 
 
 def test_create_does_not_write_to_an_existing_znode() -> None:

@@ -21,6 +21,7 @@ from coord.core.state.znodes.acl import CLOSED, OPEN, Acl
 from coord_protocol.extensions import DROPPED_ACL
 from coord_protocol.records import ACL, EventType, Permission
 
+CLUSTER = 7
 SECRET = bytes(SECRET_BYTES)
 OWNER = (ACL(Permission.ALL, "ip", "10.0.0.1"),)
 LONG_ACL = tuple(ACL(Permission.READ, "digest", f"{number}:{'x' * 800}") for number in range(60))
@@ -40,7 +41,7 @@ def last_acl(zxid: int, path: str = "/closed", acl: Acl = OWNER) -> LastAcl:
 
 def head(start: int, end: int, *entries: LastAcl) -> FileHead:
     """Return the head of a file. The time of each change is its zxid."""
-    return FileHead(0, Position(start), start, Position(end), end, 0, 0, [*entries], build_filter([], SECRET))
+    return FileHead(CLUSTER, Position(start), start, Position(end), end, 0, 0, [*entries], build_filter([], SECRET))
 
 
 def history_with(*heads: FileHead, memory_bytes: int = 1 << 20) -> ChangeHistory:
@@ -142,6 +143,14 @@ def test_snapshot_waits_for_its_history_until_several_writes_in_a_row_have_faile
 
     assert may_write == [False] * (MAX_ATTEMPTS - 1) + [True, False]
     assert history.is_stored_or_failing(40)
+
+
+def test_snapshot_waits_for_the_rest_of_its_last_transaction() -> None:
+    history = history_with()
+
+    history.on_written(replace(head(30, 40), end=Position(39, 5)), is_stored=True)
+
+    assert not history.is_stored_or_failing(40)
 
 
 def test_thinned_file_replaces_exactly_its_files() -> None:
@@ -311,7 +320,7 @@ def test_file_has_each_change_with_its_large_values_and_its_acls() -> None:
     def content(change: RecordedChange) -> object:
         return change.path, change.data, change.replaced, change.acl, change.ancestor_acls
 
-    assert [content(segment.change(index)) for index in range(69)] == [*map(content, changes)]
+    assert [content(segment.change(index)) for index in reversed(range(69))] == [*map(content, changes[::-1])]
 
 
 @pytest.mark.parametrize("place", ["memory", "file"])
@@ -339,6 +348,7 @@ def test_joined_file_has_the_times_and_the_last_acls_of_all_its_files() -> None:
 
     joined, _ = merge_without_large_parts(heads, [body_of(segment_of(creation(zxid))) for zxid in (1, 3)])
 
+    assert joined.cluster == CLUSTER
     assert (joined.start_ms, joined.end_ms, joined.last_acls) == (0, 4, [last_acl(1), last_acl(3)])
 
 

@@ -14,6 +14,7 @@ from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     DROPPED_ACL,
     ChangesPage,
+    EndLeaseRequest,
     HistoryPage,
     HistoryScope,
     RaiseSequenceRequest,
@@ -22,9 +23,9 @@ from coord_protocol.extensions import (
 )
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.records import ACL, EventType, Permission
-from coord_protocol.requests import CreateMode, OpCode
+from coord_protocol.requests import ANY_VERSION, CreateMode, OpCode, SetDataRequest
 from tests.core.crdt_subtrees import crdt_world
-from tests.core.sdk_requests import acquire_lease
+from tests.core.sdk_requests import acquire_lease, taking_over
 from tests.core.state.history.reading import User, small_world
 from tests.core.world import Answer, World
 
@@ -283,3 +284,60 @@ def test_raised_sequence_repeats_only_short_data(length: int, is_recorded: bool)
     user.do(OpCode.MULTI, encode_multi_request([(OpCode.RAISE_SEQUENCE, RaiseSequenceRequest("/a", 9))]))
 
     assert user.past("/a").values[-1] == (bytes(length) if is_recorded else None)
+
+
+@pytest.mark.parametrize("is_repeated", [False, True], ids=["creations", "repeated writes"])
+def test_segment_ends_at_the_time_of_its_last_change(is_repeated: bool) -> None:
+    """Queries by time and the age limit rely on that time."""
+    world = small_world()
+    user = User(world)
+    user.create("/a")
+    for number in range(12):
+        world.pass_time(0.01)
+        if is_repeated:
+            user.set("/a", b"")
+        else:
+            user.create(f"/a/{number}")
+
+    *closed, _ = world.leader.machine.history.segments
+
+    assert closed
+    assert [segment.end_ms for segment in closed] == [segment.rows[-1].time_ms for segment in closed]
+
+
+def test_only_the_writes_of_a_successful_multi_are_recorded() -> None:
+    user = User(World())
+    user.create("/a", b"first")
+
+    for data, last_path in (b"reverted", "/missing"), (b"kept", "/a"):
+        writes = [(OpCode.SET_DATA, SetDataRequest(path, data, ANY_VERSION)) for path in ("/a", last_path)]
+        user.do(OpCode.MULTI, encode_multi_request(writes))
+
+    assert user.past("/a").values == [b"first", b"kept", b"kept"]
+
+
+def test_new_acl_wakes_a_watch_and_is_recorded_without_the_data() -> None:
+    world = World()
+    watcher, writer = User(world), User(world)
+    writer.create("/a", b"data")
+    watcher.do(OpCode.READ_CHANGES, ReadChangesRequest("/a", is_recursive=True, after=0, skip=0, watch=True))
+
+    writer.set_acl("/a", (ACL(Permission.READ, "world", "anyone"),))
+
+    assert len(watcher.client.frames) == 1
+    assert writer.past("/a").values == [b"data", None]
+
+
+def test_takeover_records_both_owners_and_revocation_records_the_operator() -> None:
+    world = World()
+    user, operator = User(world), User(world, is_operator=True)
+    old = acquire_lease(user.client, "/lock", "job")
+    user.do(*taking_over())
+    takeover = user.past("/lock").changes[-1]
+    new = takeover.new_znode[0].stat.ephemeral_owner
+
+    operator.do(OpCode.END_LEASE, EndLeaseRequest(new))
+
+    assert takeover.old_znode[0].stat.ephemeral_owner == old != new
+    (deletion,) = (change for change in operator.past("/lock").changes if change.reason)
+    assert (deletion.author.id, deletion.owner.id) == (operator.id, new)
