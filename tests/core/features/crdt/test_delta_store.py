@@ -11,22 +11,23 @@ from coord.core.features.notifier import Notifier
 from coord.core.state.subtrees.crdt.delta import MAX_UNACKNOWLEDGED, Addition, Delta, DeltaChanges, DeltaId
 from coord.core.state.subtrees.crdt.entries import Element, Sum, Text, Unsupported
 from coord.core.state.znodes import watches
-from coord.core.state.znodes.acl import CLOSED
+from coord.core.state.znodes.acl import CLOSED, OPEN, READ
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ReadChangesRequest
 from coord_protocol.policies import DataType
-from coord_protocol.records import EventType, WatcherEvent
+from coord_protocol.records import ACL, EventType, WatcherEvent
 from coord_protocol.requests import AddWatchMode, AddWatchRequest, OpCode
 from tests.core.crdt_subtrees import crdt_world
 from tests.core.features.crdt.building import changes_of, counter_delta
 from tests.core.state import make
-from tests.core.users import connected
+from tests.core.users import connected, create
 from tests.core.world import Client
 
 OTHER, THIRD = DeltaId(member=1, process=77, number=1), DeltaId(member=3, process=1, number=1)
 """Deltas of an earlier process of the member, and of another member."""
 PLUS_ONE = Sum(writes=1, added=1, subtracted=0)
+LONG_ACL = (*OPEN, *(ACL(READ, "sasl", f"{number:01000}") for number in range(200)))
 
 
 class Member:
@@ -320,6 +321,20 @@ def test_stat_changes_with_each_write_and_not_with_the_merge(member: Member) -> 
 
     assert [new - old for old, new in zip(before, after, strict=True)] == [2, 2, 1, 1, 1]
     assert numbers() == after
+
+
+def test_merge_gives_a_long_acl_only_to_znodes_that_have_reserved_its_memory(member: Member) -> None:
+    client = connected(member.world)
+    create(client, "/zookeeper/quota/m/zookeeper_limits", b"countHardLimit=100")
+    assert client.set_acl("/m", LONG_ACL).code == Code.OK
+    for number in range(6):  # more than the quota allows, as on both sides of a partition
+        member.add(f"/m/{number}")
+    member.merge(member.store.seal())
+
+    member.merge(Delta(OTHER, {"/m/unreserved": PLUS_ONE}))
+
+    znodes = member.replica.machine.znodes
+    assert (znodes["/m/5"].acl, znodes["/m/unreserved"].acl) == (LONG_ACL, CLOSED)
 
 
 def test_entries_are_counted_by_subtree(member: Member) -> None:

@@ -112,6 +112,7 @@ def test_watch_waits_for_a_copy_only_for_a_limited_time(monkeypatch: pytest.Monk
     assert copy_of(world) is HistoryCopy.STALLED
 
 
+@pytest.mark.ci
 def test_copy_begins_again_if_the_disk_has_refused_a_copied_file(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(archive, "CHECK_INTERVAL", 0.5)
     world, _ = with_files()
