@@ -13,6 +13,7 @@ from coord_protocol.requests import OpCode
 from tests.core.state.history.reading import (
     FIRST,
     User,
+    cluster_of,
     end_file,
     failing,
     files_of,
@@ -150,3 +151,18 @@ def test_file_that_is_written_again_is_no_longer_due_for_removal(monkeypatch: py
     disk.write(WriteHistory([], None))
 
     assert disk.read(ReadHistory(head)).body == file.body
+
+
+def test_head_of_a_file_has_the_cluster_and_the_times_of_its_first_and_last_segments() -> None:
+    world = small_world()
+    user, machine = User(world), world.leader.machine
+    for path in "/a", "/b":
+        wait(world, 0.1)
+        user.create(path, bytes(3000))
+    wait(world, 0.1)
+    user.create("/last")
+
+    end_file(world)
+
+    (head,) = machine.history.files
+    assert (head.cluster, head.start_ms, head.end_ms) == (cluster_of(world), 0, machine.time_ms)

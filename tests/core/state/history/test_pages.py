@@ -341,3 +341,25 @@ def test_takeover_records_both_owners_and_revocation_records_the_operator() -> N
     assert takeover.old_znode[0].stat.ephemeral_owner == old != new
     (deletion,) = (change for change in operator.past("/lock").changes if change.reason)
     assert (deletion.author.id, deletion.owner.id) == (operator.id, new)
+
+
+def test_page_says_from_which_transaction_on_the_history_is_complete() -> None:
+    world = small_world(max_bytes=0)
+    user = User(world)
+    user.create("/a")
+    user.do(OpCode.MULTI, encode_multi_request([(OpCode.SET_DATA, SetDataRequest("/a", b"", ANY_VERSION))] * 50))
+
+    page = page_of(query(user))
+
+    assert (page.reaches_zxid, page.reaches_ms) == (page.changes[0].zxid, page.changes[0].time_ms)
+    assert resume(user, page.reaches_zxid - 1).code == Code.HISTORY_COMPACTED
+
+
+def test_present_acl_of_a_descendant_also_hides_its_past() -> None:
+    user = User(World())
+    user.create("/a")
+    user.create("/a/b", b"secret")
+
+    user.set_acl("/a/b", OTHER_ADDRESS)
+
+    assert b"secret" not in user.past("/a").values
