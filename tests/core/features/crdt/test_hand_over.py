@@ -200,7 +200,7 @@ def test_learner_that_is_down_delays_merges_the_end_of_a_policy_and_its_own_remo
     wait(world)
     world.parts[client.member].deltas.add(changes_of(counter_delta(DeltaId(learner, process=77, number=1), {1: 5})))
     remove(client, learner)
-    wait(world, 0.8)
+    wait(world, 1.5)
 
     assert world.parts[client.member].deltas.unmerged
     assert client.delete(POLICY).code == Code.NOT_EMPTY

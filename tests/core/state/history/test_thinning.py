@@ -36,7 +36,8 @@ def test_oldest_large_values_give_way_and_their_changes_stay() -> None:
 def test_watch_delivers_the_changes_before_a_dropped_value_and_then_ends() -> None:
     user = User(small_world(max_bytes=MAX_BYTES))
     user.create("/a", b"small")
-    create_large(user, "/a")
+    user.create("/a/large", Random(99).randbytes(MAX_BYTES // 8))
+    create_large(user)
     request = ReadChangesRequest("/a", is_recursive=True, after=0, skip=0, watch=False)
 
     page = user.client.call(OpCode.READ_CHANGES, request, ChangesPage)
