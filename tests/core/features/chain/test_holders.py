@@ -3,7 +3,7 @@
 import pytest
 
 from coord.core.raft.types import MemberId
-from coord.core.replica.inputs import FromPeer
+from coord.core.replica.inputs import FromPeer, Input, Persisted
 from coord.core.replica.messages import ChainReport
 from coord.core.state.subtrees.chain import START_MS, Chain, LeaseRequest, ReadLease
 from coord.core.state.znodes.acl import OPEN
@@ -14,6 +14,7 @@ from tests.core.features.chain.world import (
     LEASE_ENDS,
     chain_world,
     has_entries,
+    intercept,
     lose,
     read,
     send_get,
@@ -186,3 +187,25 @@ def test_write_waits_for_the_lease_of_a_member_that_was_removed() -> None:
     world.pass_time(0.1, step=0.05)
 
     assert (read(tail), head.frames) == (b"old", [])
+
+
+def test_report_covers_only_the_writes_that_the_disk_has_confirmed() -> None:
+    world, (head, _, tail) = start()
+    confirmations: list[Input] = []
+
+    def hold_back(member: MemberId, item: Input) -> Input | None:
+        if member == tail.member and isinstance(item, Persisted):
+            confirmations.append(item)
+            return None
+        return item
+
+    intercept(world, hold_back)
+    for data in b"stored", b"only applied":
+        send_set(head, data)
+        world.pass_time(0.1, step=0.05)
+
+    World.give(world, tail.member, confirmations[0])
+    world.settle()
+
+    assert world.replicas[tail.member].machine.znodes["/c/a"].data == b"only applied"
+    assert len(head.frames) == 1

@@ -166,3 +166,13 @@ def test_head_of_a_file_has_the_cluster_and_the_times_of_its_first_and_last_segm
 
     (head,) = machine.history.files
     assert (head.cluster, head.start_ms, head.end_ms) == (cluster_of(world), 0, machine.time_ms)
+
+
+def test_file_whose_sync_has_failed_does_not_count_as_stored(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = small_world()
+    User(world).create("/a")
+    monkeypatch.setattr(files_of(world), "sync", failing(errno.EIO))
+
+    end_file(world)
+
+    assert world.leader.machine.history.stored_until == (0, 0)

@@ -363,3 +363,15 @@ def test_present_acl_of_a_descendant_also_hides_its_past() -> None:
     user.set_acl("/a/b", OTHER_ADDRESS)
 
     assert b"secret" not in user.past("/a").values
+
+
+def test_recursive_watch_is_woken_by_a_write_to_a_descendant() -> None:
+    world = World()
+    watcher, writer = User(world), User(world)
+    for path in "/a", "/a/b":
+        writer.create(path)
+    watcher.do(OpCode.READ_CHANGES, ReadChangesRequest("/a", is_recursive=True, after=0, skip=0, watch=True))
+
+    writer.set("/a/b", b"")
+
+    assert len(watcher.client.frames) == 1
