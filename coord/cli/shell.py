@@ -167,7 +167,7 @@ def _split_words(line: str) -> list[str]:
     if "\0" in line:
         raise Failure("the line contains a NUL byte; write binary data with --file", ExitCode.USAGE)
     try:
-        words = shlex.split(line)
+        words = shlex.split(line.rstrip("\r\n"))  # after a backslash, the end of the line would become a value
     except ValueError as error:
         raise Failure(f"{str(error).lower()}: a command must end on its line", ExitCode.USAGE) from None
     names_stdin = "-" in words or "--file=-" in words

@@ -25,6 +25,8 @@ def test_script_runs_in_one_session(coord_address: str) -> None:
         ("get /zookeper", 1, "did you mean /zookeeper?"),
         ("ptu /a", 2, "'put'"),
         ("get '/a", 2, "no closing quotation"),
+        ("put /a \\\n  value", 2, "must end on its line"),
+        ("put /a \\\r\n  value", 2, "must end on its line"),
         ("get /\0", 2, "NUL"),
         ("put /a -", 2, "cannot read stdin"),
         ("ls --servers elsewhere", 2, "give --servers to `coord shell`"),
