@@ -263,6 +263,21 @@ def test_profile_of_another_cluster_keeps_the_default_folder_from_being_used(
     assert Shell("").ask("app", "list", COORD_PROFILE=str(folder / "operator/profile.toml")).code == 0
 
 
+def test_profile_before_the_command_keeps_the_default_folder_from_being_used(
+    folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    app(folder, "add", "aliased")
+    (tmp_path / "coord-cluster").symlink_to(folder)
+    monkeypatch.chdir(tmp_path)
+
+    ended = Shell("").ask("--profile", "trial", "app", "remove", "aliased")
+
+    assert (ended.code, listed(folder, "aliased")) == (2, (0, "admitted"))
+    assert Shell("").ask("--profile=trial", "app", "list").code == 2
+    assert Shell("").ask("--profile=trial", "app", "list", "--folder", str(folder)).code == 0
+    assert Shell("").ask(f"--profile={folder}/operator/profile.toml", "app", "list", COORD_PROFILE="trial").code == 0
+
+
 def test_application_reads_what_the_operator_writes_and_no_other_client_does(folder: Path) -> None:
     (profile,), (neighbour,) = app(folder, "add", "reader").lines, app(folder, "add", "neighbour").lines
     address = read_profile(profile, pytest.fail)["servers"].removesuffix("/reader")
