@@ -44,6 +44,9 @@ def shell(cluster: ClusterOptions, *, script: IO[bytes] | None) -> None:
     Each line is one command without the word `coord`. Quoting works as in sh, but nothing is expanded. Lines that begin
     with # are ignored. `put -e` creates an ephemeral znode, which is deleted when the shell exits.
 
+    Unlike in sh, a command must end on its line. Inside double quotes, a backslash escapes only a double quote or
+    another backslash.
+
     At the prompt, Tab completes commands, options and paths, Ctrl-C stops a command, and Ctrl-D or `exit` ends the
     shell. The command history is saved in ~/.local/state/coord/shell, except for lines that begin with a space.
 
