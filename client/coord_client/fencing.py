@@ -28,7 +28,7 @@ from contextlib import contextmanager
 from typing import Any, Final, Protocol
 
 from coord_client._runtime.platform import lock_file, sync_file, unlock_file
-from coord_protocol.arguments import require_type
+from coord_protocol.arguments import require_type, wrong_type
 from coord_protocol.errors import StaleToken
 
 __all__ = ["FENCES_TABLE", "FileFence", "admit_in_sql", "open_fenced_cursor", "token_of"]
@@ -133,6 +133,8 @@ def admit_in_sql(cursor: Any, resource: str, token: int) -> None:
     - `TypeError`: the cursor is async, or from an unsupported library.
     """
     require_type("token", token, int)
+    if resource is None:  # in SQLite, a NULL key conflicts with no row, so every token would be admitted
+        raise wrong_type("resource", resource, "str")
 
     if hasattr(cursor, "exec_driver_sql"):  # SQLAlchemy
         statement = _admit_statement(uses_qmark=cursor.dialect.paramstyle == "qmark")
