@@ -17,6 +17,7 @@ A policy (`coord policy set /config reads=linearizable`) sets the consistency fo
 from __future__ import annotations
 
 import json
+from math import inf
 from typing import Final, Generic, Literal, NamedTuple, TypeVar, get_args
 
 import anyio
@@ -85,8 +86,8 @@ class Reads:
         if consistency not in consistencies:
             raise ValueError(f"{consistency!r} is not a read consistency: use one of {', '.join(consistencies)}")
         require_optional_seconds(max_age=max_age)
-        if max_age is not None and not max_age >= 0:
-            raise ValueError(f"max_age must be a number of seconds, not {max_age!r}")
+        if max_age is not None and not 0 <= max_age < inf:
+            raise ValueError(f"max_age must be a finite, non-negative number of seconds, or None, not {max_age!r}")
 
         self._session = session
         self._consistency = consistency

@@ -94,6 +94,12 @@ async def test_recipes_name_a_wrong_timeout() -> None:
                 await call(client)
 
 
+async def test_reads_refuse_an_infinite_max_age() -> None:
+    async with client_of(InlineServer()) as client:
+        with pytest.raises(ValueError, match="max_age must be a finite"):
+            client.reads(max_age=float("inf"))
+
+
 @pytest.mark.parametrize("values", ["hello", b"hello", {"to": "ann"}], ids=repr)
 async def test_put_all_refuses_a_single_value(values: Any) -> None:
     async with client_of(InlineServer()) as client:
