@@ -157,13 +157,16 @@ def temporary_znodes(
             fixture.delete(reversed(paths))
 
     # Setup and cleanup use separate sessions, because a session that stayed open would expire during a long load.
-    with znode_fixture(addresses, access=access) as fixture:
-        fixture.create(paths, data)
+    has_connected = False
     try:
+        with znode_fixture(addresses, access=access) as fixture:
+            has_connected = True
+            fixture.create(paths, data)
         yield created
     except BaseException:
-        with suppress(LoadError):  # the original error is more important
-            cleanup()
+        if has_connected:  # a setup that fails may have created some of the znodes
+            with suppress(LoadError):  # the original error is more important
+                cleanup()
         raise
     cleanup()
 

@@ -4,12 +4,15 @@ import socket
 import threading
 import time
 from collections.abc import Iterator
+from functools import partial
 from time import monotonic
 
 import pytest
+import trio
 
-from coord.cli.bench.load import LoadError, LoadResult
+from coord.cli.bench.load import ConnectionOptions, LoadError, LoadResult
 from coord.cli.bench.scenario import Scenario, run_scenario
+from coord_client import connect
 from coord_protocol.address import Address
 from coord_protocol.errors import Code
 from coord_protocol.requests import OpCode
@@ -194,3 +197,18 @@ def test_refused_connection_is_reported_with_address() -> None:
 def test_more_sessions_than_file_descriptors_are_refused(server: TinyServer) -> None:
     with pytest.raises(LoadError, match=r"10000000 sessions need .* descriptors.*ulimit"):
         run_scenario([server.address], Scenario("set", 10_000_000, 1), warmup=0, duration=0.1)
+
+
+async def test_failed_setup_leaves_nothing_behind(coord_address: str) -> None:
+    """The znodes that were created before the error would keep the application's quota full."""
+    scenario = Scenario("set", sessions=1, outstanding=1, keys=10)
+    access = ConnectionOptions(chroot="/app")
+    run = partial(run_scenario, [Address.parse(coord_address)], scenario, warmup=0, duration=0.1, access=access)
+    async with connect(coord_address) as client:
+        await client.create("/app")
+        await client.put("/zookeeper/quota/app/zookeeper_limits", b"countHardLimit=5", make_parents=True)
+
+        with pytest.raises(LoadError, match="CREATE"):
+            await trio.to_thread.run_sync(run)
+
+        assert not await client.get_children("/app")
