@@ -83,6 +83,10 @@ def bench(
     """
     if cluster.logins:  # its sessions would send the password in an `auth` request
         raise click.UsageError("bench does not log in with SASL: use the scheme digest, or a client certificate")
+    if policy is not None and policy.type is not None:
+        raise click.BadParameter(
+            "bench cannot measure a CRDT subtree, because it could not delete its znodes", param_hint="--policy"
+        )
 
     scenario = Scenario(mix, sessions, outstanding, size, keys, policy)
     hosts = cluster.addresses

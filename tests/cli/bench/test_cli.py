@@ -55,6 +55,7 @@ def test_bench_fails_after_wrong_answer() -> None:
         ("--hosts", "local host", "'local host': expected HOST:PORT"),
         ("--hosts", "127.0.0.1:x", "'127.0.0.1:x': expected HOST:PORT"),
         ("--mix", "90/20", "'90/20' is not set, get, sync+get, create, or a share such as 90/10"),
+        ("--policy", "kind=crdt type=register", "cannot measure a CRDT subtree"),
         ("--duration", "7200", "3600"),
         ("--sessions", "0", "1<=x<=50000"),
     ],
