@@ -241,9 +241,7 @@ class Load:
             self._poller.close()
 
     def _run(self, warmup: float, duration: float, meter: Meter, actions: Sequence[Action]) -> LoadResult:
-        while self._ready_count < len(self._sessions):
-            next_check = self._advance_connections(time.perf_counter_ns())
-            self._poll(next_check)
+        self._open_sessions()
 
         self._is_issuing = True
         for session in self._sessions:
@@ -254,6 +252,20 @@ class Load:
         measured.unanswered = self._drain()
         self._close_sessions()
         return measured
+
+    def _open_sessions(self) -> None:
+        """Wait until all sessions are open. They send no heartbeats, so the wait ends after the session timeout."""
+        seconds = SESSION_TIMEOUT_MS / 1000
+        deadline = time.perf_counter_ns() + int(seconds * SECOND_NS)
+        while self._ready_count < len(self._sessions):
+            now = time.perf_counter_ns()
+            if now >= deadline:
+                raise LoadError(
+                    f"only {self._ready_count} of {len(self._sessions)} sessions are open after {seconds:g} s."
+                    " Do the servers allow that many connections from one address? See --sessions"
+                )
+            next_check = self._advance_connections(now)
+            self._poll(next_check)
 
     def _measure(self, duration: float, meter: Meter, actions: Sequence[Action]) -> LoadResult:
         """Discard the results of the warm-up, and keep the load running for `duration` seconds."""

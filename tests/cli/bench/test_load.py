@@ -10,8 +10,9 @@ from time import monotonic
 import pytest
 import trio
 
-from coord.cli.bench.load import ConnectionOptions, LoadError, LoadResult
+from coord.cli.bench.load import ConnectionOptions, Load, LoadError, LoadResult
 from coord.cli.bench.scenario import Scenario, run_scenario
+from coord.cli.bench.workloads import Creates
 from coord_client import connect
 from coord_protocol.address import Address
 from coord_protocol.errors import Code
@@ -212,3 +213,14 @@ async def test_failed_setup_leaves_nothing_behind(coord_address: str) -> None:
             await trio.to_thread.run_sync(run)
 
         assert not await client.get_children("/app")
+
+
+def test_load_that_survives_losses_reports_sessions_that_never_open(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("coord.cli.bench.load.SESSION_TIMEOUT_MS", 20)
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        address = Address(*closed.getsockname())
+        refused = Load([address], Creates("/bench", b""), sessions=2, outstanding=1, survives_loss=True)
+
+        with pytest.raises(LoadError, match="only 0 of 2 sessions"):
+            refused.run(warmup=0, duration=0.1)
