@@ -76,10 +76,11 @@ def bench(
 ) -> None:
     """Benchmark servers that speak the ZooKeeper protocol. Sessions are spread over the servers.
 
-    The command creates its own subtree and deletes it at the end.
+    The command creates its own subtree, `/coord-bench-…`, and deletes it at the end. The subtree remains if the command
+    is killed, or if no server accepts its connection at the end.
 
-    Exits with 1 if a server misbehaved: it returned an error, replied out of order, sent a lower zxid than before, or
-    did not answer at all.
+    Exits with 1 if a server misbehaved during the measurement: it returned an error, replied out of order, sent a lower
+    zxid than before, or did not answer at all.
     """
     if cluster.logins:  # its sessions would send the password in an `auth` request
         raise click.UsageError("bench does not log in with SASL: use the scheme digest, or a client certificate")
