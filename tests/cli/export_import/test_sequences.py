@@ -84,3 +84,12 @@ def test_name_of_an_item_or_dead_letter_is_taken_only_with_prune(
     assert f"/app/{stored}/item-100-0000000007: has the name of" in refused.stderr
     assert load(shell, znodes, "--prune").code == 0
     assert load(shell, znodes, "--json").document == []
+
+
+def test_live_import_of_a_single_dead_letter_keeps_its_error(shell: Shell, client: Client) -> None:
+    letter = "/jobs/dead/item-100-0000000003"
+    client.ensure_path("/jobs/items")
+
+    assert load(shell, {"/error": "broken"}, letter, "--live").code == 0
+
+    assert client.get_children(letter) == ["error"]
