@@ -100,6 +100,21 @@ async def test_data_directory_keeps_znodes(tmp_path: Path) -> None:
             await client.create(f"/{number}")
 
 
+@pytest.mark.ci
+async def test_relative_data_directory_survives_chdir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The server opens its files by their paths, also long after its start."""
+    (tmp_path / "other").mkdir()
+    monkeypatch.chdir(tmp_path)
+    embedding = coord.embedded("data")
+    monkeypatch.chdir("other")
+
+    async with embedding as server, connect(server.address) as client:
+        await client.create("/a")
+
+    async with coord.embedded(tmp_path / "data") as server, connect(server.address) as client:
+        assert await client.exists("/a")
+
+
 async def test_settings_are_applied() -> None:
     async with coord.embedded(min_session=0.1, max_session=0.5) as server:
         async with connect(server.address, session_timeout=8.0) as client:
