@@ -46,6 +46,7 @@ def open_cluster(directory: Path, size: int = 3, options: Sequence[str] = ()) ->
     - `MemberEnded`: a member exited during startup, or did not begin to serve within 30 seconds.
     """
     require_unix("a local cluster")
+    directory = directory.absolute()  # the test may call `os.chdir` before it restarts a member
 
     # Members store their peers' addresses, and each call chooses new ports. A single server has no peers.
     existing = {file.parent.name for file in directory.glob(f"member-*/{IDENTITY_NAME}")}

@@ -54,6 +54,21 @@ def test_directory_of_another_cluster_is_refused(tmp_path: Path, first_size: int
     assert_refused()
 
 
+def test_member_restarts_with_its_data_after_chdir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "other").mkdir()
+    monkeypatch.chdir(tmp_path)
+    with open_cluster(Path("cluster"), 1) as cluster:
+        with sync.connect(cluster.servers) as client:
+            client.create("/a")
+
+        monkeypatch.chdir("other")
+        cluster.kill(1)
+        cluster.start(1)
+
+        with sync.connect(cluster.servers) as client:
+            assert client.exists("/a")
+
+
 def test_single_server_is_reopened_with_its_data_once_it_has_ended(tmp_path: Path) -> None:
     with open_cluster(tmp_path, 1) as first, sync.connect(first.servers) as client:
         with pytest.raises(MemberEnded, match="in use"), open_cluster(tmp_path, 1):
