@@ -158,6 +158,10 @@ class Cluster:
 
         - `sides`: the member ids on each side. A member that is on no side is unaffected.
         - `one_way`: if true, hold back only the data that a side sends to the sides listed after it.
+
+        Raises:
+
+        - `ValueError`: there are fewer than two sides, or a member does not exist.
         """
         self._thread.run_sync(lambda: self._cluster.network.partition(*sides, one_way=one_way))
 

@@ -59,8 +59,14 @@ class Network:
 
         With `one_way`, only the data from each side to the sides after it in the arguments is held back.
 
-        Raises `RuntimeError` if members use TLS.
+        Raises `RuntimeError` if members use TLS, and `ValueError` for fewer than two sides or an unknown member.
         """
+        if len(sides) < 2:
+            raise ValueError("a partition has two or more sides, such as partition({1}, {2, 3})")
+        for side in sides:
+            for member in side:
+                if member not in self._addresses:
+                    raise ValueError(f"there is no member {member!r}: the members are {list(self._addresses)}")
         if self._has_seen_tls:
             raise RuntimeError("cannot partition members that use TLS: start the cluster without peer_tls")
         for number, side in enumerate(sides):

@@ -89,6 +89,17 @@ async def test_network_forwards_bytes_and_end_both_ways() -> None:
         assert await theirs.receive_some() == b""
 
 
+async def test_partition_without_effect_is_refused() -> None:
+    """An application's test would otherwise pass without the fault that it means to inject."""
+    async with stage() as the:
+        with pytest.raises(ValueError, match="two or more sides"):
+            the.network.partition([1])
+        with pytest.raises(ValueError, match="no member 0"):
+            the.network.partition([0], [1, 2])
+        with pytest.raises(ValueError, match="no member 4"):
+            the.network.isolate(4)
+
+
 @pytest.mark.parametrize("sides", [([1], [2]), ([2], [1, 3]), ([1], [2], [3])])
 async def test_data_sent_during_partition_arrives_after_heal(sides: tuple[list[int], ...]) -> None:
     async with stage() as the:
