@@ -21,7 +21,11 @@ NUMBER = "/increments/number"
 
 
 def increment(client: Client, name: str) -> str:
-    """Add 1 to the number, and return a line that reports it. Retry if the lock is lost."""
+    """Add 1 to the number, and return a line that reports it. Retry if the lock is lost.
+
+    The lock can also be lost just after the transaction has committed. The retry then adds 1 again, so retry only work
+    that may be repeated.
+    """
     while True:
         try:
             with client.lock(LOCK, name=name, timeout=60) as held:
