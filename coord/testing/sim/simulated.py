@@ -104,7 +104,10 @@ class SimulatedWorld:
 
     @property
     def leader(self) -> int | None:
-        """Number of the leading server; None during an election."""
+        """Number of the leading server; None during an election.
+
+        A paused leader is reported until the other servers have elected its successor.
+        """
         process = self._cluster.leader()
         return None if process is None else process.member
 
