@@ -14,10 +14,14 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 from coord_client._runtime.logs import log
 from coord_client.sync._threads import ThreadLatch, start_native_thread
+
+MAX_DRAIN_TIME: Final = 0.01
+"""Seconds for which the loop runs posted functions before it lets other tasks run. Busy threads can post faster than
+the loop drains, and the sessions still need their heartbeats."""
 
 OnDeath = Callable[[BaseException], object]
 """Callback for an exception that has ended a task or a loop. It wakes the threads that were waiting for either."""
@@ -163,7 +167,11 @@ class AsyncioLoop:
             await self._wake.wait()
             self._wake.clear()
             self._iteration += 1
+            pause_at = self._loop.time() + MAX_DRAIN_TIME
             while self._posted:
+                if self._loop.time() > pause_at:
+                    await asyncio.sleep(0)
+                    pause_at = self._loop.time() + MAX_DRAIN_TIME
                 try:
                     self._posted.popleft()()  # no variable: it would keep the call's objects alive in an idle loop
                 except Exception:

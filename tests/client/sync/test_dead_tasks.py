@@ -1,8 +1,9 @@
-"""A call from a thread never waits for a task or an event loop that has died."""
+"""A call from a thread never waits for a task or an event loop that has died or gets no time."""
 
 import asyncio
 import subprocess
 import sys
+import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 
@@ -12,6 +13,7 @@ import pytest
 from coord_client.sync._loop import AsyncioLoop
 from coord_client.sync._portal import Portal
 from coord_client.sync._scope import Scope
+from tests.waiting import WAIT_TIMEOUT
 
 
 @pytest.fixture
@@ -28,16 +30,16 @@ async def nothing() -> AsyncIterator[None]:
     yield
 
 
-def cancel_other_tasks() -> None:
-    """Cancel all tasks but the loop's own task. If the loop posts this function, new tasks have not begun yet."""
-    for task in asyncio.all_tasks() - {asyncio.current_task()}:
+def cancel_other_tasks(own_task: asyncio.Task[object] | None) -> None:
+    """Cancel all tasks but the loop's own task."""
+    for task in asyncio.all_tasks() - {own_task}:
         task.cancel()
 
 
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
 def test_call_fails_if_its_task_is_cancelled_before_its_first_statement(portal: Portal) -> None:
     def start() -> object:
-        portal.post(cancel_other_tasks)
+        asyncio.get_running_loop().call_soon(cancel_other_tasks, asyncio.current_task())  # before the call's task
         return asyncio.get_running_loop().create_future()
 
     with pytest.raises(RuntimeError, match="has ended with CancelledError"):
@@ -52,6 +54,26 @@ def test_entry_fails_if_its_task_fails_in_its_first_statements(portal: Portal, m
         Scope(portal, nothing()).enter()
 
     assert not portal.scopes
+
+
+def test_tasks_run_although_the_queue_of_calls_is_never_empty(portal: Portal) -> None:
+    """Many threads that read a replica refill the queue faster than the loop drains it. Heartbeats must continue."""
+    has_task_run = False
+    deadline = time.monotonic() + WAIT_TIMEOUT
+
+    def refill() -> None:
+        if not has_task_run and time.monotonic() < deadline:
+            portal.post(refill)
+
+    async def start_refilling() -> bool:
+        nonlocal has_task_run
+        portal.post(refill)
+        for _ in range(5):  # enough iterations for the loop to begin with the queue
+            await asyncio.sleep(0)
+        has_task_run = True
+        return time.monotonic() < deadline
+
+    assert portal.call(start_refilling)
 
 
 def test_failure_of_a_posted_function_does_not_end_the_loop(portal: Portal) -> None:
