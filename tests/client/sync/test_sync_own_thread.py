@@ -213,3 +213,13 @@ def test_value_that_happens_to_be_iterable_stays_as_it_is(client: Client) -> Non
 
     with points.take() as item:
         assert item.value == Point(1)
+
+
+def test_value_that_has_every_attribute_is_not_awaited(client: Client) -> None:
+    class Settings(dict[str, bytes]):
+        __getattr__ = dict.get
+
+    client.put("/settings", b"blue")
+
+    with client.config("/settings", parse=lambda data: Settings(color=data)) as config:
+        assert config.value == {"color": b"blue"}
