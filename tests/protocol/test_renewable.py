@@ -3,6 +3,8 @@
 from itertools import count
 from pathlib import Path
 
+import pytest
+
 from coord_protocol.renewable import Renewable
 
 
@@ -28,3 +30,8 @@ def test_error_of_any_class_causes_one_warning_even_without_a_message() -> None:
 
     assert [renewable.renew(), renewable.renew()] == ["first", "first"]
     assert warnings == ["cannot renew the password; the earlier version stays in use: StopIteration()"]
+
+
+def test_single_file_name_is_not_taken_for_a_sequence_of_names() -> None:
+    with pytest.raises(TypeError, match="files must be a list of paths, not str"):
+        Renewable("the password", str, "password.txt")
