@@ -348,7 +348,7 @@ BLOCKS: Final[dict[str, Callable[[sync.Client], AbstractContextManager[Any]]]] =
 @pytest.mark.parametrize("error", [Failed, SystemExit])
 @pytest.mark.parametrize("block", BLOCKS)
 def test_error_or_exit_code_of_the_main_thread_is_raised(
-    client: sync.Client, block: str, error: type[BaseException]
+    client: sync.Client, block: str, error: type[BaseException], caplog: pytest.LogCaptureFixture
 ) -> None:
     with pytest.raises(error, match="3"), sync.stop_on_signals(client):  # noqa: PT012
         try:
@@ -358,6 +358,8 @@ def test_error_or_exit_code_of_the_main_thread_is_raised(
                 raise error(3)
         finally:
             time.sleep(0.05)
+
+    assert "cutting off" not in caplog.text
 
 
 def fail_in_a_thread(grant: sync.Grant) -> NoReturn:
