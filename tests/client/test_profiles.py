@@ -94,7 +94,7 @@ def shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return folder
 
 
-@pytest.mark.parametrize("path", ["shop/profile.toml", "coord.toml", "./shop", "/etc/shop.toml", "~/shop.toml"])
+@pytest.mark.parametrize("path", ["shop/profile.toml", "shop/", "coord.toml", "./shop", "/etc/a.toml", "~/a.toml"])
 @pytest.mark.usefixtures("shop")
 async def test_path_in_place_of_the_servers_names_the_options_for_a_profile(
     path: str, monkeypatch: pytest.MonkeyPatch

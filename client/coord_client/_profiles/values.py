@@ -62,7 +62,9 @@ def _is_path(servers: object) -> bool:
     if not isinstance(servers, str):
         return isinstance(servers, os.PathLike)
     # "zk1/app.toml" is also a server with a chroot, so the file must exist.
-    return servers.startswith(("/", ".", "~")) or (servers.endswith(".toml") and os.path.isfile(servers))
+    is_file = servers.endswith(".toml") and os.path.isfile(servers)
+    is_folder = "/" in servers and os.path.isfile(os.path.join(servers, "profile.toml"))
+    return servers.startswith(("/", ".", "~")) or is_file or is_folder
 
 
 def parse_credentials(text: str) -> tuple[str, str]:
