@@ -128,6 +128,13 @@ def test_writer_that_has_seen_less_does_not_bring_a_text_back() -> None:
     assert results_of_all_orders(*texts) == {b"a\nb"}
 
 
+def test_later_write_of_a_delta_that_has_seen_less_does_not_bring_a_text_back() -> None:
+    later = ONE._replace(number=2)
+    both = text(TWO, b"b", ONE, before=text(TWO, b"a", later))
+
+    assert results_of_all_orders(text(ONE, b"first"), text(later, b"second"), both) == {b"a\nb"}
+
+
 def test_reader_of_a_register_has_seen_the_newest_text_of_each_writer() -> None:
     value = merged(text(ONE, b"b", before=text(ONE, b"a")), text(TWO, b"c"))
 

@@ -283,6 +283,15 @@ def test_new_state_does_not_subtract_a_repeated_addition_twice(member: Member) -
     assert member.znode().data == b"5"
 
 
+def test_ancestor_that_a_merge_creates_is_no_longer_counted_as_unmerged(member: Member) -> None:
+    member.receive(Delta(OTHER, {"/m/a/x": PLUS_ONE}))
+
+    member.merge(Delta(THIRD, {"/m/a/b/c": PLUS_ONE}))
+
+    assert member.znode().child_count == 1
+    assert member.store.view.descendants("/m") == 4
+
+
 def test_merge_removes_the_znodes_that_only_the_copy_of_its_delta_had(member: Member) -> None:
     member.receive(Delta(OTHER, {"/m/a": PLUS_ONE, "/m/lost/b": PLUS_ONE}))
 

@@ -162,7 +162,6 @@ def test_removal_waits_for_the_unmerged_writes_of_a_running_member_until_the_tim
     assert (members.target, members.knows(holder)) == (None, not is_forced)
 
 
-@pytest.mark.ci
 def test_forced_removal_of_a_member_that_is_down_still_waits_for_a_running_member() -> None:
     world, client, (holder, down, *_) = start(size=5)
     hold_unmerged_write(world, holder)
