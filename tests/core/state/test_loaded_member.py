@@ -76,7 +76,7 @@ def listings_of(machine: Machine) -> dict[str, object]:
         "leases": Page(machine, CALLER).leases("", 0, with_znodes=True),
         "items": [items_of(machine, queue, state) for queue in QUEUES for state in ListedState],
         "quotas": {subtree: quotas.measure_use(subtree) for subtree in quotas.limits},
-        "policies": policies.first(3),
+        "policies": sorted(policies.first(len(machine.znodes))),
         "sizes": {path: machine.tree.descendants(path) for path in machine.znodes},
         "memory": machine.state_bytes,
         "digest": machine.digest(),

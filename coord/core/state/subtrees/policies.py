@@ -13,7 +13,7 @@ includes all znodes below its root, even znodes with a nearer `reads=` policy.
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 from enum import Enum
-from heapq import nsmallest
+from itertools import chain, islice
 from math import inf
 from typing import Final, TypeVar
 
@@ -212,11 +212,13 @@ class Policies:
         return Policy(self.reads[subtree], self.types.get(subtree), subtree in self.chains, subtree in self.closed)
 
     def first(self, count: int) -> list[str]:
-        """Return the roots of up to `count` subtrees with a policy. CRDT and chain subtrees come first."""
-        # The order within a table differs between members.
-        tables = self.closed, self.types, self.chains, self.reads
-        subtrees = dict.fromkeys(subtree for table in tables for subtree in nsmallest(count, table))
-        return list(subtrees)[:count]
+        """Return the roots of up to `count` subtrees with a policy. CRDT and chain subtrees come first.
+
+        The choice differs between members. Sorting would make the cost of a status grow with the number of policies.
+        """
+        # Each subtree is in at most three of the tables.
+        tables = chain(self.closed, self.types, self.chains, self.reads)
+        return list(dict.fromkeys(islice(tables, 3 * count)))[:count]
 
     def type_of(self, path: str) -> DataType | None:
         """Return the type of a znode's CRDT data, or None outside CRDT subtrees."""
