@@ -105,7 +105,7 @@ _SEGMENTS_FILL_DURING_SNAPSHOTS = scenarios.RESTARTS_FROM_SNAPSHOTS.but(
 )
 
 
-@bug(_SEGMENTS_FILL_DURING_SNAPSHOTS, "recovery loses nothing durable")
+@bug(_SEGMENTS_FILL_DURING_SNAPSHOTS, Stop("MissingFiles", "lacks the entries up to index"))
 def log_is_cut_up_to_the_newest_entry(patch: pytest.MonkeyPatch) -> None:
     """Entries after the oldest kept snapshot are deleted with those before it."""
     cut = Wal.release
