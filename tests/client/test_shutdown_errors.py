@@ -242,6 +242,25 @@ async def test_work_in_an_unrelated_except_clause_stops_at_once(way: str, caplog
     assert caplog.messages == []
 
 
+@pytest.mark.parametrize("way", ["lock", "lock_all", "take", "once_per"])
+@on_both_backends
+async def test_error_that_a_block_in_its_except_clause_raises_again_is_raised(way: str) -> None:
+    async def raise_again(grant: Grant) -> NoReturn:
+        terminate()
+        await grant.wait_for_stop()
+        raise error
+
+    error = Failed()
+    with pytest.raises(Failed):  # noqa: PT012
+        async with worker() as client:
+            try:
+                raise error
+            except Failed:
+                await WAYS[way](client, raise_again)
+            finally:
+                await anyio.sleep(ERROR_TIME / 2)
+
+
 async def test_exit_code_of_a_job_passes_a_finally_clause_on_trio() -> None:
     """On asyncio, `SystemExit` ends the event loop at once."""
 
