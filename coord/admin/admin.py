@@ -234,7 +234,7 @@ class Admin:
         - `ChangeRefused`: the transfer is impossible.
         - `NotOperator`: the client has no operator rights.
         """
-        await self._call_as_operator(OpCode.TRANSFER_LEADERSHIP, TransferLeadershipRequest(to), is_repeatable=True)
+        await self._call_as_operator(OpCode.TRANSFER_LEADERSHIP, TransferLeadershipRequest(to))
 
     async def head(self) -> LogHead:
         """Return a fingerprint of the cluster's log, with which `prove` can later detect tampering or a rollback.

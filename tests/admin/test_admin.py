@@ -1,11 +1,13 @@
-"""Wrong arguments of `Admin` and its calls."""
+"""Wrong arguments of `Admin` and its calls, and lost replies."""
 
 import pytest
 
 from coord import EmbeddedServer
 from coord.admin import Admin
 from coord_client.sync import connect
-from tests.client.inline_server import InlineServer
+from coord_protocol.errors import ConnectionLost
+from coord_protocol.requests import OpCode
+from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.opening import client_of
 
 
@@ -25,3 +27,15 @@ async def test_history_names_an_argument_of_a_wrong_type() -> None:
             await history.read("/a", at="2h")  # type: ignore[arg-type]
         with pytest.raises(TypeError, match="limit must be int, not str"):
             await history.changes("/a", limit="5")  # type: ignore[arg-type]
+
+
+async def test_leadership_transfer_has_an_unknown_outcome_after_a_lost_reply() -> None:
+    """A second request would move the leadership again, or fail although the first request has succeeded."""
+    server = InlineServer()
+    server.on_request = Once(Action.CUT_AFTER, OpCode.TRANSFER_LEADERSHIP)
+    async with client_of(server) as client:
+        with pytest.raises(ConnectionLost) as caught:
+            await Admin(client).transfer_leadership()
+
+        assert not caught.value.definite
+        assert server.count(OpCode.TRANSFER_LEADERSHIP) == 1
