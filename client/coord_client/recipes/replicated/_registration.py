@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from contextlib import suppress
 
+import anyio
+
 from coord_client._checks import Check
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.parents import Parent, commit_below
@@ -37,6 +39,8 @@ class Registration:
         """This client's latest session that owned the znode. A lagging server may still show it after it expired."""
         self.is_expected = False
         """Whether the record exists, or `keep` is about to create it again. False after a refusal to do that."""
+        self._waiting = anyio.CancelScope()
+        """Scope of the latest wait of `keep`."""
 
     async def begin(self) -> None:
         """Create the znode, replacing another session's znode. Raises `NodeExists` for a persistent znode."""
@@ -74,9 +78,14 @@ class Registration:
                     await self._create([])
             else:
                 self._check_owner(stat)
-                await watch.wait()
+                with anyio.CancelScope() as self._waiting:
+                    await watch.wait()
         finally:
             watch.cancel()
+
+    def check_again(self) -> None:
+        """End the wait of `keep`. A server drops its watch silently if the znode changes while it is unreadable."""
+        self._waiting.cancel()
 
     async def end(self) -> None:
         """Delete the znode, unless another session owns it."""
