@@ -64,7 +64,7 @@ class _ItemReader:
 
     def __init__(self, machine: Machine, caller: Caller) -> None:
         self._machine = machine
-        self._identities = caller.identities
+        self._caller = caller
         self._work = 0
         self._characters = 0
 
@@ -78,7 +78,8 @@ class _ItemReader:
         item = znodes[path]
         info = ItemInfo(split(path)[1])
         self._work += _WORK_OF_AN_ITEM
-        if not self._may_read(item):
+        # An application may list the root, but cannot reach the items in it.
+        if not (self._may_read(item) and self._caller.reaches(znodes, path)):
             info.is_hidden = True
             return info
 
@@ -113,4 +114,4 @@ class _ItemReader:
 
     def _may_read(self, znode: Znode) -> bool:
         self._work += len(znode.acl)
-        return permits(znode.acl, READ, self._identities)
+        return permits(znode.acl, READ, self._caller.identities)
