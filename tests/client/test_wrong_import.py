@@ -89,10 +89,16 @@ async def test_work_of_the_other_kind_is_refused_before_a_grant_is_taken(threads
                 call(do_nothing)
 
 
-async def test_async_condition_does_not_count_as_true() -> None:
+async def yield_nothing(_: object) -> AsyncIterable[None]:
+    """An async generator, for arguments that need a plain function."""
+    yield
+
+
+@pytest.mark.parametrize("condition", [do_nothing, yield_nothing])
+async def test_async_condition_does_not_count_as_true(condition: Any) -> None:
     async with client_of(InlineServer()) as client, client.replicated("/a") as replica:
-        with pytest.raises(TypeError, match="do_nothing must be a plain function"):
-            await replica.wait(do_nothing)
+        with pytest.raises(TypeError, match=f"{condition.__name__} must be a plain function"):
+            await replica.wait(condition)
 
 
 async def test_async_callback_of_a_watch_is_reported(caplog: pytest.LogCaptureFixture) -> None:

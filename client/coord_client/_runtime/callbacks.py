@@ -36,8 +36,9 @@ def call_application(function: Callable[[A], R], argument: A) -> R:
             f"the application's function has raised {error!r}; let it raise an ordinary exception"
         ) from error
 
-    if inspect.iscoroutine(result) or inspect.isgenerator(result):
-        result.close()
+    if inspect.iscoroutine(result):
+        result.close()  # otherwise Python warns that it was never awaited
+    if inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
         raise TypeError(f"{result.__qualname__} must be a plain function, without `async` and `yield`")
     return result
 
