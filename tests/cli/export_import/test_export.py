@@ -5,6 +5,7 @@ from typing import Any, Final
 
 import pytest
 
+from coord.admin import Admin
 from coord.cli.export_import import commands
 from coord.cli.export_import.changes import find_deletions
 from coord.cli.export_import.document import parse_document
@@ -13,6 +14,7 @@ from coord_client import ACL, OPEN_ACL_UNSAFE
 from coord_client.sync import Client, connect
 from tests.cli.commands import Shell
 from tests.cli.export_import.loading import ANN, file_of, load
+from tests.operating import operate
 
 pytestmark = pytest.mark.e2e
 
@@ -178,6 +180,26 @@ def test_load_does_not_overwrite_a_concurrent_write(
     assert (failed.code, failed.text) == (1, "")
     assert "0 of 2 changes" in failed.stderr
     assert (client.get("/app/a").data, client.exists("/app/0")) == (b"theirs", None)
+
+
+@pytest.mark.parametrize("shell", ["coord"], indirect=True)
+def test_load_notices_neither_a_crdt_write_nor_a_recreated_znode_with_the_same_version(
+    shell: Shell, client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    operate(client, Admin.set_policy, "/app/hits", "kind=crdt type=counter")
+    load(shell, {"/a": "1", "/hits": "", "/hits/home": "1"})
+
+    def write_meanwhile(*arguments: Any) -> Any:
+        client.delete("/app/a")
+        client.create("/app/a", b"theirs")
+        client.set("/app/hits/home", b"+10")
+        return find_deletions(*arguments)
+
+    monkeypatch.setattr(commands, "find_deletions", write_meanwhile)
+    ended = load(shell, {"/a": "ours", "/hits": "", "/hits/home": "5"})
+
+    assert ended.code == 0
+    assert (client.get("/app/a").data, client.get("/app/hits/home").data) == (b"ours", b"15")
 
 
 @pytest.mark.ci
