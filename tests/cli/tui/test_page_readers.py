@@ -115,7 +115,11 @@ async def test_wide_directory_is_read_in_part(client: Client, monkeypatch: pytes
     monkeypatch.setattr(page_readers, "MAX_NAMES", 10)
     await client.transaction(*(Create(f"/{number}") for number in range(1500)))
 
-    assert 0 < len((await read_names(client, Directory("/"))).names) < 1500
+    directory = await read_names(client, Directory("/"))
+
+    assert 0 < len(directory.names) < 1500
+    view = ClusterView(0, page=PageData(directory=directory))
+    assert "incomplete: only some" in render(view, UiState(PageState(PageKind.TREE, "/")), (120, 24))
 
 
 async def test_versions_have_authors_diffs_and_a_gap(client: Client) -> None:

@@ -36,7 +36,7 @@ def render_tree(view: ClusterView, state: UiState) -> RenderableType:
     total = directory.stat.num_children
     problem = view.page.problem
     if not problem and len(directory.names) < total:
-        problem = "only the newest, see `coord ls`"
+        problem = "only some, see `coord ls`"
     title = render_list_title(f"TREE {page.subject}", len(names), total, problem=problem, filter_text=page.filter_text)
     if not names:
         reason = "nothing matches the filter" if page.filter_text else "no children"
