@@ -31,6 +31,19 @@ def test_recovery_empties_only_the_skipped_commands(skipped: list[int]) -> None:
     assert [index for index, command in enumerate(found, 1) if not command.body] == skipped
 
 
+def test_member_that_receives_a_skipped_entry_has_another_head() -> None:
+    """The sender's log hash still covers the command, and the receiver's log hash does not."""
+    sender, receiver = SimulatedFiles(), SimulatedFiles()
+    write_log(sender, append(three_commands(1)))
+    original = found_in(sender).hashes.log_hash
+    write_skipped(sender, [2])
+
+    write_log(receiver, append(*found_in(sender).batches))
+
+    assert found_in(receiver).batches == found_in(sender).batches
+    assert found_in(sender).hashes.log_hash == original != found_in(receiver).hashes.log_hash
+
+
 def test_crash_leaves_the_old_list_or_the_new_one() -> None:
     for number in call_numbers():
         files = SimulatedFiles()
