@@ -278,6 +278,23 @@ def test_profile_before_the_command_keeps_the_default_folder_from_being_used(
     assert Shell("").ask(f"--profile={folder}/operator/profile.toml", "app", "list", COORD_PROFILE="trial").code == 0
 
 
+def test_other_servers_before_the_command_keep_the_default_folder_from_being_used(
+    folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    app(folder, "add", "addressed")
+    own_servers = read_profile(str(folder / "operator/profile.toml"), pytest.fail)["servers"]
+    (tmp_path / "coord-cluster").symlink_to(folder)
+    monkeypatch.chdir(tmp_path)
+
+    ended = Shell("").ask("--servers", "trial:2181", "app", "remove", "addressed")
+
+    assert ended.code == 2
+    assert listed(folder, "addressed") == (0, "admitted")
+    assert Shell("").ask("--hosts=trial", "app", "list").code == 2
+    assert Shell("").ask("--servers=trial", "app", "list", "--folder", str(folder)).code == 0
+    assert Shell("").ask(f"--servers={own_servers}/addressed", "app", "list").code == 0
+
+
 def test_application_reads_what_the_operator_writes_and_no_other_client_does(folder: Path) -> None:
     (profile,), (neighbour,) = app(folder, "add", "reader").lines, app(folder, "add", "neighbour").lines
     address = read_profile(profile, pytest.fail)["servers"].removesuffix("/reader")
