@@ -19,6 +19,14 @@ def test_script_runs_in_one_session(coord_address: str) -> None:
     assert shell.ask("ls").lines == ["zookeeper"]
 
 
+def test_backslash_in_double_quotes_escapes_only_a_quote_or_a_backslash(coord_address: str) -> None:
+    shell = Shell(coord_address)
+
+    shell.ask("shell", stdin=rb'put /quoted "\$ \" \\"')
+
+    assert shell.ask("get", "/quoted").stdout == b'\\$ " \\'
+
+
 @pytest.mark.parametrize(
     ("line", "code", "message"),
     [
