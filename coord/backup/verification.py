@@ -1,4 +1,4 @@
-"""Verification of backups and of the data directories of stopped members: any changed byte is detected."""
+"""Verification of backups and of the data directories of stopped members, except for the history of changes."""
 
 from contextlib import closing
 from pathlib import Path
@@ -17,7 +17,7 @@ from coord.server.storage.snapshot_files import SNAPSHOT_NAME, SNAPSHOTS_NAME, i
 
 
 def verify(path: Path) -> str:
-    """Read a backup, or all files of a data directory, and load the state. Return a description of the state.
+    """Read a backup, or the snapshots and the log of a data directory, and load the state. Return its description.
 
     Raises `StorageError` or `BackupError`, which name the first damaged file and offset.
     """

@@ -1,4 +1,4 @@
-"""Every changed byte of a backup or of a member's data is found."""
+"""Every changed byte of a backup or of a member's snapshots and log is found."""
 
 from collections.abc import Callable
 from contextlib import closing
@@ -12,6 +12,7 @@ from coord.backup.verification import verify
 from coord.core.raft.types import Integrity
 from coord.server.storage.errors import DamagedDirectory, DamagedFile, StorageError
 from coord.server.storage.files import RealFiles
+from coord.server.storage.history_files import HISTORY_NAME
 from tests.backup.building import OldCluster
 from tests.server.storage.building import open_store
 from tests.server.storage.lives import set_integrity
@@ -64,6 +65,15 @@ def test_damage_that_a_start_would_pass_over_is_found(tmp_path: Path, pattern: s
 
     with pytest.raises(DamagedFile, match=f"{file.name}.*{complaint}"):
         verify(directory)
+
+
+def test_history_is_not_checked(tmp_path: Path) -> None:
+    """The history is derived data, and a crash can leave its newest file incomplete."""
+    directory = member(tmp_path / "data")
+    (directory / HISTORY_NAME).mkdir(exist_ok=True)
+    (directory / HISTORY_NAME / "0000000000000000-00000000.changes").write_bytes(b"damaged")
+
+    assert "up to zxid 44, " in verify(directory)
 
 
 def test_member_that_has_lost_data_is_not_intact(tmp_path: Path) -> None:

@@ -24,8 +24,9 @@ from coord_protocol.errors import ClusterReset
 def verify(cluster: ClusterOptions, *, paths: tuple[Path, ...], log: bool, head: LogHead | None) -> None:
     """Check the integrity of backups, data directories, or the log of a running cluster.
 
-    Each PATH is a backup, or the data directory of a stopped server. The command verifies all checksums and the log's
-    hash chain, so it detects even a single changed byte. It reports the first damage in each PATH, and changes nothing.
+    Each PATH is a backup, or the data directory of a stopped server. The command verifies the checksums and the log's
+    hash chain, so it detects even a single changed byte in a backup, a snapshot or the log. It does not read the change
+    history, which a server does not need to start. It reports the first damage in each PATH, and changes nothing.
 
     --log prints the head of a running cluster: a short text that identifies everything the cluster has committed. Store
     the head outside the cluster, and pass it as --head next time. The command then checks that the log of every listed
