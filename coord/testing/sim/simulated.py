@@ -106,7 +106,7 @@ class SimulatedWorld:
     def leader(self) -> int | None:
         """Number of the leading server; None during an election.
 
-        A paused leader is reported until the other servers have elected its successor.
+        A paused leader is reported whenever no other server leads in a newer term.
         """
         process = self._cluster.leader()
         return None if process is None else process.member

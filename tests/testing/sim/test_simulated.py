@@ -64,6 +64,17 @@ async def test_leader_is_replaced_and_returns(
     assert await (await coord_world.connect(servers=[leader])).exists("/a")
 
 
+async def test_paused_leader_is_reported_while_it_has_no_successor(coord_world: SimulatedWorld) -> None:
+    paused = await coord_world.wait_for_leader()
+
+    coord_world.pause(paused)
+    assert coord_world.leader == paused
+
+    await trio.sleep(3)
+    assert coord_world.kill_leader() != paused
+    assert coord_world.leader == paused
+
+
 @pytest.mark.parametrize("target", ["slow", 2])
 async def test_dropped_connection_loses_a_delayed_reply(coord_world: SimulatedWorld, target: str | int) -> None:
     client = await coord_world.connect("slow", servers=[2])
