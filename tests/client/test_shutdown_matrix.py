@@ -235,7 +235,7 @@ def to_parameter(case: Case) -> Any:
     return pytest.param(case, id=", ".join(case), marks=marks)
 
 
-@pytest.mark.parametrize("backend", ["trio", "asyncio"])
+@pytest.mark.parametrize("backend", ["trio", pytest.param("asyncio", marks=pytest.mark.ci)])
 @pytest.mark.parametrize("case", [to_parameter(case) for case in list_cases()])
 def test_shutdown_cuts_no_work_that_fits_into_a_grace_period(case: Case, backend: str) -> None:
     async def main() -> None:

@@ -15,7 +15,7 @@ MANY_SEEDS = range(100, 210)
 pytestmark = pytest.mark.timeout(900)  # each seed takes a second or two on an idle core
 
 
-@pytest.mark.parametrize("seed", [*SEEDS[:2], *(pytest.param(seed, marks=pytest.mark.ci) for seed in SEEDS[2:])])
+@pytest.mark.parametrize("seed", [SEEDS[0], *(pytest.param(seed, marks=pytest.mark.ci) for seed in SEEDS[1:])])
 def test_seed_breaks_no_rule(seed: int) -> None:
     result = run_seed(seed, 4.0)
 

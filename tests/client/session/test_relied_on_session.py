@@ -246,10 +246,12 @@ class Expiry:
 
 
 MOMENTS: Final = [pytest.param("before", marks=pytest.mark.ci), pytest.param("during", marks=pytest.mark.ci), "after"]
+IN_DEFAULT_TIER: Final = ("BaseClient.create", "Lease.renew", "Replicated.register", "Replicated.update")
+NAMES: Final = [pytest.param(name, marks=[] if name in IN_DEFAULT_TIER else [pytest.mark.ci]) for name in WRITES]
 
 
 @pytest.mark.parametrize("moment", MOMENTS)
-@pytest.mark.parametrize("name", WRITES)
+@pytest.mark.parametrize("name", NAMES)
 @on_asyncio
 async def test_holder_does_not_write_after_an_expiry_at_any_request(name: str, moment: str) -> None:
     for position in range(MAX_REQUESTS):

@@ -111,7 +111,7 @@ def effects_of(world: MachineWorld, commands: list[bytes], elapsed_ms: int) -> d
     }
 
 
-@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.ci) for seed in range(2, 10))])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.ci) for seed in range(1, 10))])
 def test_random_commands_have_the_same_effects(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """The second member restarts from its own snapshot again and again, so each of its tables has a mixed order."""
     monkeypatch.setattr(snapshots, "MAX_PARENTS", PIECE_ROWS)

@@ -111,7 +111,7 @@ def choose_command(rng: Random, client: Client, prefix: str) -> bytes:
     return rng.choices(commands, weights=[4, 5, 2, 6, 2, 2, 0.3])[0]
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.ci) for seed in range(1, 4))])
 def test_statistics_match_the_model_under_random_commands(seed: int) -> None:
     rng = Random(seed)
     world = MachineWorld()
