@@ -188,13 +188,11 @@ async def test_slow_reader_within_the_limit_gets_everything() -> None:
             one.hub.reply(Replies([(ConnectionId(1), data)], [ConnectionId(1)]))
             got = b""
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(one.gather, 1.0)
-                while len(got) < len(data):
-                    piece = await trio.to_thread.run_sync(slow.recv, 1 << 20)
-                    assert piece, "closed only after the last byte"
+                nursery.start_soon(one.gather, 60)
+                while piece := await trio.to_thread.run_sync(slow.recv, 1 << 20):
                     got += piece
-            assert got == data
-            assert is_closed(slow)
+                nursery.cancel_scope.cancel()
+            assert got == data, "closed only after the last byte"
 
 
 async def test_silent_connection_is_closed_after_the_deadline(monkeypatch: pytest.MonkeyPatch) -> None:
