@@ -15,6 +15,12 @@ pytestmark = pytest.mark.slow
 ASK = "echo ready >/dev/tty; read line </dev/tty; echo got $line >/dev/tty"
 DEAF_PARENT = f"trap : TTIN TTOU; sh -c '{ASK}'"
 """A command that is not suspended together with its child, like timeout(1)."""
+SLOW_TO_FORK = """
+import os, runpy, time
+os.register_at_fork(after_in_parent=lambda: time.sleep(0.5))
+runpy.run_module("coord", run_name="__main__")
+"""
+"""`coord` on a busy machine, where a forked child runs long before its parent continues."""
 
 
 @pytest.fixture
@@ -49,6 +55,15 @@ def answer(terminal: Terminal, text: str) -> None:
 )
 def test_command_gets_an_answer(terminal: Terminal, line: str) -> None:
     terminal.type(f"coord {line.format(python=sys.executable)}; echo code $?\n")
+
+    answer(terminal, "yes")
+    terminal.until_shown("code 0")
+
+
+def test_command_gets_an_answer_although_it_is_faster_than_the_guard(terminal: Terminal, tmp_path: Path) -> None:
+    (tmp_path / "slow.py").write_text(SLOW_TO_FORK)
+
+    terminal.type(f"{sys.executable} slow.py lock /l -- sh deaf | cat; echo code $?\n")
 
     answer(terminal, "yes")
     terminal.until_shown("code 0")
