@@ -21,6 +21,16 @@ os.register_at_fork(after_in_parent=lambda: time.sleep(0.5))
 runpy.run_module("coord", run_name="__main__")
 """
 """`coord` on a busy machine, where a forked child runs long before its parent continues."""
+SLOW_SENTINEL = """
+import os, runpy, signal, time
+forks = []
+def start_late():
+    time.sleep(0.4 * len(forks))
+    signal.signal(signal.SIGTTIN, signal.getsignal(signal.SIGTTIN))  # discards it, if it is pending and ignored
+os.register_at_fork(before=lambda: forks.append(None), after_in_child=start_late)
+runpy.run_module("coord", run_name="__main__")
+"""
+"""`coord` with a late sentinel, on a system that drops an ignored signal even while it is blocked."""
 
 
 @pytest.fixture
@@ -60,8 +70,9 @@ def test_command_gets_an_answer(terminal: Terminal, line: str) -> None:
     terminal.until_shown("code 0")
 
 
-def test_command_gets_an_answer_although_it_is_faster_than_the_guard(terminal: Terminal, tmp_path: Path) -> None:
-    (tmp_path / "slow.py").write_text(SLOW_TO_FORK)
+@pytest.mark.parametrize("program", [SLOW_TO_FORK, SLOW_SENTINEL], ids=["guard", "sentinel"])
+def test_command_gets_an_answer_despite_a_slow_helper(terminal: Terminal, tmp_path: Path, program: str) -> None:
+    (tmp_path / "slow.py").write_text(program)
 
     terminal.type(f"{sys.executable} slow.py lock /l -- sh deaf | cat; echo code $?\n")
 
