@@ -23,7 +23,7 @@ _factory_calls: dict[type, str] = {}
 def mark_used(target: object) -> None:
     """Suppress the warning that a scope was never entered. Call this if its user gets an exception instead."""
     if isinstance(target, _Scope):
-        target._is_used = True
+        target._entry.is_used = True
 
 
 def _refuse_plain_with(target: object, name: str) -> NoReturn:
@@ -107,17 +107,26 @@ def scope_function(function: Callable[P, AsyncIterator[T]]) -> Callable[P, Abstr
     return make_scope
 
 
-class _Scope(Generic[T]):
-    """A context manager that can be entered once.
+class EntryCheck:
+    """Causes a `RuntimeWarning` if its context manager is never entered, like a coroutine that is never awaited."""
 
-    If it is never entered, it causes a `RuntimeWarning`, like a coroutine that is never awaited.
-    """
+    def __init__(self, name: str, statement: str = "`with`") -> None:
+        self._message = f"{name} had no effect, because it was never entered: use {statement}"
+        self.is_used = False
+
+    def __del__(self) -> None:
+        if not self.is_used:
+            warnings.warn(self._message, RuntimeWarning, stacklevel=2)
+
+
+class _Scope(Generic[T]):
+    """A context manager that can be entered once, and that warns if it is never entered."""
 
     def __init__(self, manager: AbstractAsyncContextManager[T], name: str) -> None:
         self._manager = manager
         self._name = name
         self._is_entered = False
-        self._is_used = False
+        self._entry = EntryCheck(name, "`async with` (in threads: `with`)")
         self._loop: OwnLoop | None = None
 
     def __repr__(self) -> str:
@@ -135,7 +144,7 @@ class _Scope(Generic[T]):
         if self._is_entered:
             raise RuntimeError(f"the result of {self._name} can be entered only once; call the function again")
         self._is_entered = True
-        self._is_used = True
+        self._entry.is_used = True
         value = await self._manager.__aenter__()
         self._loop = OwnLoop()
         return value
@@ -149,8 +158,3 @@ class _Scope(Generic[T]):
 
     def __getattr__(self, name: str) -> NoReturn:
         raise AttributeError(f"{name!r}: this is the scope of a `with` block; use the object that its `as` gives you")
-
-    def __del__(self) -> None:
-        if not self._is_used:
-            message = f"{self._name} had no effect, because it was never entered: use `async with` (in threads: `with`)"
-            warnings.warn(message, RuntimeWarning, stacklevel=2)
