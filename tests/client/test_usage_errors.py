@@ -4,12 +4,14 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import anyio
 import pytest
 
 from coord_client import Create, NoNode, connect, sync
+from coord_client.fencing import FileFence
 from coord_protocol.address import parse_hosts
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of, open_sync_client
@@ -122,6 +124,18 @@ def test_threads_are_told_of_a_scope_without_effect() -> None:
             omit_the_entry()
 
     assert ["never entered" in str(each.message) for each in warned] == [True]
+
+
+def test_file_fence_warns_without_a_block(tmp_path: Path) -> None:
+    with pytest.warns(RuntimeWarning, match="`admit.*never entered: use `with`") as warned:
+        FileFence(tmp_path / "fence").admit(7)
+
+    assert warned[0].filename == __file__
+
+
+def test_stop_on_signals_for_threads_warns_without_a_block() -> None:
+    with open_sync_client("a", dial=InlineServer().dial) as client, pytest.warns(RuntimeWarning, match="never entered"):
+        sync.stop_on_signals(client)
 
 
 async def test_loop_over_a_stream_after_its_scope_is_refused() -> None:
