@@ -1,10 +1,12 @@
 """Tests of operations, watches and transactions with an in-memory server."""
 
+from contextlib import ExitStack
+
 import anyio
 import pytest
 
 from coord.admin import Admin
-from coord_client import OPEN_ACL_UNSAFE, Check, Create, Delete, Set
+from coord_client import OPEN_ACL_UNSAFE, Check, Create, Delete, SessionState, Set
 from coord_protocol.errors import (
     BadVersion,
     ConnectionLost,
@@ -219,3 +221,13 @@ async def test_concurrent_puts_create_once_and_then_set() -> None:
             tasks.start_soon(put)
 
     assert sorted(versions) == [0, 1, 2]
+
+
+@on_both_backends
+async def test_closed_client_is_lost_but_does_not_alarm_its_readers() -> None:
+    with ExitStack() as stack:
+        async with client_of(InlineServer()) as client:
+            states = stack.enter_context(client.states())
+
+        assert client.state is SessionState.LOST
+        assert SessionState.LOST not in [state async for state in states]
