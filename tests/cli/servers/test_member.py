@@ -64,6 +64,36 @@ async def test_members_are_added_moved_replaced_and_removed(tmp_path: Path) -> N
 
 
 @pytest.mark.ci
+async def test_change_that_would_do_more_than_it_says_is_refused(tmp_path: Path) -> None:
+    async def ask(line: str) -> Ended:
+        return await trio.to_thread.run_sync(Shell(cluster.address(1)).ask, "member", *line.split())
+
+    async with running(tmp_path) as cluster:
+        learner = cluster.peer_address(await cluster.add())
+        for address in "127.0.0.1:1", learner, learner:  # a mistake, its correction, and a repetition
+            assert (await ask(f"add 4 {address} --learner")).code == 0
+        await cluster.start(4)
+        with trio.fail_after(60):
+            while not (await ask("list --json")).document["members"]["4"]["client"]:
+                await trio.sleep(0.1)
+
+        for line, remedy in [
+            ("replace 4 5 127.0.0.1:1", "coord member add 5 127.0.0.1:1 --learner"),
+            ("replace 2 3 127.0.0.1:1", "coord member move 3"),
+            (f"replace 2 3 {cluster.peer_address(3)}", "coord member remove 2"),
+            ("add 3 127.0.0.1:1", "coord member move 3"),
+            ("add 4 127.0.0.1:1", "coord member move 4"),
+        ]:
+            refused = await ask(f"{line} --no-wait")
+            assert refused.code == 1, line
+            assert remedy in refused.stderr
+
+        assert await members(cluster) == {"1": "voter", "2": "voter", "3": "voter", "4": "learner"}
+        assert (await ask(f"add 3 {cluster.peer_address(3)}")).code == 0
+        assert (await ask(f"replace 2 4 {learner} --no-wait")).code == 0
+
+
+@pytest.mark.ci
 async def test_leadership_is_transferred(tmp_path: Path) -> None:
     async with running(tmp_path) as cluster:
         leads = await leader(cluster)
