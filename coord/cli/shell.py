@@ -69,6 +69,8 @@ def shell(cluster: ClusterOptions, *, script: IO[bytes] | None) -> None:
             _run_prompt(commands)
             return
         code = _run_script(commands, script or sys.stdin.buffer)
+    if code == ExitCode.INTERRUPTED:
+        raise KeyboardInterrupt  # so that a calling script ends too
     raise SystemExit(code)
 
 

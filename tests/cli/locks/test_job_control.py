@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from coord_client.sync import connect
 from tests.cli.commands import ON_A_TERMINAL, TEST_TIMEOUT, Shell, Terminal
 
 pytestmark = pytest.mark.slow
@@ -118,6 +119,34 @@ def test_ctrl_c_ends_elect_while_its_command_has_the_terminal(terminal: Terminal
     terminal.type("\x03")
 
     terminal.until_shown("code 0")
+
+
+@pytest.mark.parametrize(
+    ("line", "shown"),
+    [
+        ("lock /l -- {python} deploy.py", "deploying"),
+        ("lock /l -- {python} deploy.py </dev/null", "deploying"),
+        ("once /l --every 60 -- {python} deploy.py", "deploying"),
+        ("elect /l --once -- {python} deploy.py", "deploying"),
+        ("lock /taken -- true", "rival"),
+        ("elect /taken --once -- true", "standing for election"),
+        ("shell commands", "/taken"),
+    ],
+)
+def test_ctrl_c_ends_the_calling_script(
+    terminal: Terminal, coord_address: str, tmp_path: Path, line: str, shown: str
+) -> None:
+    (tmp_path / "deploy.py").write_text("import time\nprint('deploying')\nfor _ in range(600): time.sleep(0.1)")
+    (tmp_path / "commands").write_text("watch /taken --initial")
+    (tmp_path / "script").write_text(f"{sys.executable} -m coord {line.format(python=sys.executable)}\n: >continued")
+    with connect(coord_address, name="rival") as client, client.lock("/taken"):
+        terminal.type("bash script\n")
+        terminal.until_shown(shown)
+
+        terminal.type("\x03")
+        terminal.until_shown(">>")
+
+    assert not (tmp_path / "continued").exists()
 
 
 def test_stopped_command_is_reported_and_can_be_ended(coord_address: str) -> None:
