@@ -295,6 +295,26 @@ def test_other_servers_before_the_command_keep_the_default_folder_from_being_use
     assert Shell("").ask(f"--servers={own_servers}/addressed", "app", "list").code == 0
 
 
+def test_other_servers_in_the_environment_keep_the_default_folder_from_being_used(
+    folder: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    app(folder, "add", "staged")
+    profile = str(folder / "operator/profile.toml")
+    own_servers = read_profile(profile, pytest.fail)["servers"]
+    (tmp_path / "coord-cluster").symlink_to(folder)
+    monkeypatch.chdir(tmp_path)
+    staging = Shell("staging:2181")
+
+    ended = staging.ask("app", "remove", "staged")
+
+    assert ended.code == 2
+    assert listed(folder, "staged") == (0, "admitted")
+    assert staging.ask("app", "list", "--folder", str(folder)).code == 0
+    assert staging.ask("app", "list", "--via", own_servers).code == 0
+    assert staging.ask("--profile", profile, "app", "list").code == 0
+    assert Shell(own_servers).ask("app", "list").code == 0
+
+
 def test_application_reads_what_the_operator_writes_and_no_other_client_does(folder: Path) -> None:
     (profile,), (neighbour,) = app(folder, "add", "reader").lines, app(folder, "add", "neighbour").lines
     address = read_profile(profile, pytest.fail)["servers"].removesuffix("/reader")
