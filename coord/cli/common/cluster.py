@@ -514,7 +514,7 @@ def cluster_options(command: Callable[..., T]) -> Callable[..., T]:
     @click.option(
         "--timeout", type=Duration(min=0, min_open=True),
         help="Seconds to wait for a server, and again for its answers.  "
-        f"[default: {DEFAULT_TIMEOUT:g}; no limit for reading lists]",
+        f"[default: {DEFAULT_TIMEOUT:g}; no limit for lists]",
     )  # fmt: skip
     @wraps(command)
     def with_timeout(cluster: ClusterOptions, *args: Any, timeout: float | None, **kwargs: Any) -> T:
