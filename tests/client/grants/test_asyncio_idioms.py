@@ -178,7 +178,8 @@ class Application:
 def build_cells() -> list[object]:
     cells: list[object] = []
     for idiom, loop, ending in product(IDIOMS, LOOPS, OUTCOMES):
-        is_default = idiom is after_failed_group and loop.endswith("running") and ending in ("loss", "cancelled reply")
+        leaves_cancellation = idiom in (after_failed_group, after_timeout_without_uncancel)
+        is_default = leaves_cancellation and loop.endswith("running") and ending in ("loss", "cancelled reply")
         cells.append(pytest.param(idiom, loop, ending, marks=[] if is_default else [pytest.mark.ci]))
     return cells
 

@@ -16,7 +16,6 @@ from typing import Final
 import pytest
 
 from coord_client.sync import connect, stop_on_signals
-from coord_client.sync._signals import LOGGING_LEAKS_LOCKS
 from tests.waiting import WAIT_TIMEOUT, wait_until
 
 pytestmark = pytest.mark.e2e
@@ -46,11 +45,12 @@ def test_interruption_waits_for_a_logging_call_only_where_it_must(coord_address:
         build_logger(stop_and_log).warning("a message")
         steps.append("went on")
 
-    assert steps == (["logged"] if LOGGING_LEAKS_LOCKS else [])
+    is_logging_safe = sys.version_info[:2] == (3, 13) or sys.version_info >= (3, 15)
+    assert steps == ([] if is_logging_safe else ["logged"])
     assert sys.getprofile() is None
 
 
-def test_second_ctrl_c_interrupts_a_stuck_logging_handler(coord_address: str) -> None:
+def test_second_ctrl_c_interrupts_a_stuck_logging_handler(coord_address: str, monkeypatch: pytest.MonkeyPatch) -> None:
     def stop_twice_and_hang() -> None:
         signal.raise_signal(signal.SIGINT)
         consumer.exception(WAIT_TIMEOUT)
@@ -58,6 +58,7 @@ def test_second_ctrl_c_interrupts_a_stuck_logging_handler(coord_address: str) ->
         time.sleep(WAIT_TIMEOUT)
         steps.append("slept")
 
+    monkeypatch.setattr("coord_client._signals.CLEANUP_AFTER_STOP", 2 * WAIT_TIMEOUT)  # no automatic interruption
     steps = list[str]()
     with ThreadPoolExecutor() as pool, connect(coord_address) as client, stop_on_signals(client):
         consumer = pool.submit(client.queue("/jobs").run, print)
