@@ -103,6 +103,13 @@ def test_directory_of_a_running_server_stays_in_place(old_cluster: OldCluster, w
         assert running.names() == ["lock"]
 
 
+def test_undo_of_a_deletion_stops_until_the_operator_has_chosen_a_moment() -> None:
+    block = "coord() { echo CALLED >&2; }\n" + find_block("history", "--live")
+
+    assert "CALLED" not in paste(block)
+    assert "CALLED" in paste(f"before=7\n{block}")
+
+
 def test_systemd_restore_can_be_retried_but_never_reuses_its_time(old_cluster: OldCluster) -> None:
     now = paste("cp coord-cluster/hosts.toml .; date -u +%FT%TZ")
     block = f"now={now}" + find_block("deployment", "runuser")
