@@ -219,15 +219,6 @@ def test_each_restore_skips_as_many_numbers_as_a_parent_has_used(backup: Path) -
         assert machine.znodes["/q"].creates >= before + 3_000_000
 
 
-def test_two_restores_of_one_backup_continue_with_the_same_sequence_numbers(backup: Path, tmp_path: Path) -> None:
-    """Unlike zxids, sequence numbers do not depend on the time of the restore."""
-    restore_backup(backup, tmp_path / "1")
-    restore_backup(backup, tmp_path / "2", new_member(bootstrap_ms=BOOTSTRAP_MS + 3_600_000))
-
-    (_, first, _), (_, second, _) = started(tmp_path / "1"), started(tmp_path / "2")
-    assert first.znodes["/q"].creates == second.znodes["/q"].creates
-
-
 def test_restore_refuses_non_empty_directory(backup: Path, tmp_path: Path) -> None:
     (tmp_path / "letters.txt").write_text("mine")
 

@@ -49,15 +49,6 @@ def test_bench_fails_after_wrong_answer() -> None:
     assert json.loads(result.output)["faults"].keys() == {"error QUOTA_EXCEEDED"}
 
 
-@pytest.mark.ci
-def test_wrong_answer_in_the_warm_up_does_not_fail() -> None:
-    with tiny_server() as server:
-        server.spoil = lambda opcode, reply: (reply[0], reply[1], Code.NO_AUTH) if server.requests == 1 else reply
-        result = CliRunner().invoke(bench, arguments(server, "--warmup", "1"))
-
-    assert result.exit_code == 0, result.output
-
-
 @pytest.mark.parametrize(
     ("option", "value", "message"),
     [

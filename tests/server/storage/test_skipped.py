@@ -32,7 +32,10 @@ def test_recovery_empties_only_the_skipped_commands(skipped: list[int]) -> None:
 
 
 def test_member_that_receives_a_skipped_entry_has_another_head() -> None:
-    """The sender's log hash still covers the command, and the receiver's log hash does not."""
+    """Records a limit that `coord/docs/guides/backup.md` documents: the receiver's log hash lacks the command.
+
+    The sender's log hash must not change, because its files still contain that command.
+    """
     sender, receiver = SimulatedFiles(), SimulatedFiles()
     write_log(sender, append(three_commands(1)))
     original = found_in(sender).hashes.log_hash

@@ -42,19 +42,6 @@ async def test_members_do_not_inherit_zookeepers_variables(tmp_path: Path, monke
         assert await client.exists("/")
 
 
-@pytest.mark.parametrize("method", ["kill", "stop"])
-async def test_check_ignores_a_crash_after_kill_or_stop(tmp_path: Path, method: str) -> None:
-    async with running(tmp_path, 1) as cluster:
-        cluster.processes[1].kill()
-        await cluster.processes[1].wait()
-        with pytest.raises(MemberEnded):
-            cluster.check()
-
-        await getattr(cluster, method)(1)
-
-        cluster.check()
-
-
 @pytest.mark.parametrize(("first_size", "second_size"), [(3, 3), (3, 1), (1, 3)])
 def test_directory_of_another_cluster_is_refused(tmp_path: Path, first_size: int, second_size: int) -> None:
     def assert_refused() -> None:

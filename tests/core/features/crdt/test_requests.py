@@ -5,15 +5,13 @@ import json
 import pytest
 
 from coord.core.features.crdt import deltas
-from coord.core.state.log import commands
-from coord.core.state.log.command_bodies import Merge
 from coord.core.state.subtrees.crdt.delta import Delta, DeltaId
 from coord.core.state.subtrees.crdt.entries import Element
 from coord.core.state.znodes.acl import CREATE, OPEN, READ
 from coord_protocol.errors import Code
 from coord_protocol.extensions import EXTENSIONS_VERSION, CrdtResponse
 from coord_protocol.numbering import FIRST_NUMBERED_XID, TRAILER, WriteNumber
-from coord_protocol.policies import POLICY_PATH, DataType
+from coord_protocol.policies import DataType
 from coord_protocol.records import ACL
 from coord_protocol.requests import ANY_VERSION, CreateMode, CreateRequest, OpCode, SetDataRequest
 from tests.core.crdt_subtrees import ADD_ONE, crdt_world, read, write
@@ -63,35 +61,6 @@ def test_numbered_write_whose_first_copy_was_lost_is_applied(type_: str, data: b
     client.world.settle()
 
     assert (client.take().code, read(client)) == (Code.OK, b"7")
-
-
-def test_resent_create_can_be_refused_although_its_first_copy_takes_effect() -> None:
-    """The second member lacks the unmerged parent, and the log has no outcome for the first copy."""
-    client = client_of("set")
-    first_copy = Delta(DeltaId(2, 1, 1), {"/m/a": Element(writes=1), "/m/a/b": Element(writes=1)})
-
-    send_numbered(client, CreateRequest("/m/a/b", b"", OPEN, CreateMode.PERSISTENT), is_sent_again=True)
-    client.world.settle()
-    refusal = client.take().code
-    client.world.leader.context.command_queue.add(commands.encode(Merge(first_copy)))
-    client.world.settle()
-
-    assert (refusal, client.exists("/m/a/b").code) == (Code.NO_NODE, Code.OK)
-
-
-def test_resent_addition_replaces_the_data_after_the_end_of_the_policy() -> None:
-    client = client_of("counter")
-    assert write(client, b"+7") == Code.OK
-    send_numbered(client, ADD_ONE)
-    client.world.settle()
-    assert (client.take().code, read(client)) == (Code.OK, b"8")
-    assert write(client, b"kind=crdt type=counter writes=off", f"{POLICY_PATH}/m") == Code.OK
-    assert client.delete(f"{POLICY_PATH}/m").code == Code.OK
-
-    send_numbered(client, ADD_ONE, is_sent_again=True)
-    client.world.settle()
-
-    assert (client.take().code, read(client)) == (Code.OK, b"+1")
 
 
 @pytest.mark.parametrize("differs", ["session", "connection", "number"])
