@@ -81,6 +81,7 @@ async def test_change_that_would_do_more_than_it_says_is_refused(tmp_path: Path)
             ("replace 4 5 127.0.0.1:1", "coord member add 5 127.0.0.1:1 --learner"),
             ("replace 2 3 127.0.0.1:1", "coord member move 3"),
             (f"replace 2 3 {cluster.peer_address(3)}", "coord member remove 2"),
+            (f"replace 4 3 {cluster.peer_address(3)}", "already a voter"),
             ("add 3 127.0.0.1:1", "coord member move 3"),
             ("add 4 127.0.0.1:1", "coord member move 4"),
         ]:
@@ -91,6 +92,20 @@ async def test_change_that_would_do_more_than_it_says_is_refused(tmp_path: Path)
         assert await members(cluster) == {"1": "voter", "2": "voter", "3": "voter", "4": "learner"}
         assert (await ask(f"add 3 {cluster.peer_address(3)}")).code == 0
         assert (await ask(f"replace 2 4 {learner} --no-wait")).code == 0
+
+
+@pytest.mark.slow
+async def test_aborted_replacement_can_be_repeated(tmp_path: Path) -> None:
+    async with running(tmp_path, options=("--member-change-timeout", "5")) as cluster:
+        command = ("replace", "2", "4", cluster.peer_address(await cluster.add()), "--servers", cluster.address(1))
+        assert "aborted" in (await run(cluster, *command)).stderr
+        await cluster.start_soon(4)
+        await until(lambda: "serves clients" in cluster.log(4).read_text())
+
+        repeated = await run(cluster, *command)
+
+        assert repeated.code == 0, repeated.stderr
+        assert await members(cluster) == dict.fromkeys("134", "voter")
 
 
 @pytest.mark.ci
