@@ -91,7 +91,8 @@ def test_search_leads_to_the_page(site: Path, browser: Any) -> None:
     show(browser, site / "index.html")
 
     browser.find_element("css selector", "input.sidebar-search").send_keys("heartbeat\n")
-    browser.find_element("css selector", "ul.search a[href^='reference/settings.html']").click()
+    result = browser.find_element("css selector", "ul.search a[href^='reference/settings.html']")
+    result.send_keys("\n")  # a click can miss, because the results move when the search finishes
 
     assert "heartbeat" in browser.find_element("css selector", "article span.highlighted").text.lower()
     assert browser.find_element("css selector", "article h1").text.startswith("Settings")
