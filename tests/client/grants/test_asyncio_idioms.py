@@ -207,4 +207,4 @@ async def test_loop_goes_on_until_the_application_ends_it(
         assert outcome == "cancelled"
     else:
         assert outcome == OUTCOMES[ending]
-        assert bool(errors) == has_work_failed
+    assert bool(errors) == has_work_failed
