@@ -11,9 +11,15 @@ CLIENT = Path(__file__).resolve().parents[2] / "client"
 NAMED_TUPLE_API = {"_asdict", "_fields", "_make", "_replace"}
 FRAME_API = {"dis", "currentframe", "f_back", "f_code", "tb_frame"}
 
-ALLOWED = {f"coord_client/recipes/holding.py: {name}" for name in ("_getframe", "f_back", "f_code")}
-"""`_identify_block_owner` looks at one frame, through documented names. Nothing else tells a shared lock object which
-async generator is leaving its block."""
+ALLOWED = {
+    # `_identify_block_owner` looks at one frame, through documented names. Nothing else tells a shared lock object
+    # which async generator is leaving its block.
+    "coord_client/recipes/holding.py: _getframe",
+    "coord_client/recipes/holding.py: f_back",
+    "coord_client/recipes/holding.py: f_code",
+    # Only the call stack tells `_exit_outside_logging` whether the signal has interrupted a logging call.
+    "coord_client/sync/_signals.py: _getframe",
+}
 
 
 def used_names(tree: ast.Module) -> Iterator[str]:
