@@ -49,7 +49,9 @@ END
 
 eventually kubectl get --raw /readyz
 kube-controller-manager --kubeconfig "$KUBECONFIG" --leader-elect=false > kube-controller-manager.log 2>&1 &
-kube-scheduler --kubeconfig "$KUBECONFIG" --leader-elect=false > kube-scheduler.log 2>&1 &
+# The scheduler can miss that a pod's volume was bound, and by default tries that pod again only after five minutes.
+kube-scheduler --kubeconfig "$KUBECONFIG" --leader-elect=false \
+    --pod-max-in-unschedulable-pods-duration 5s > kube-scheduler.log 2>&1 &
 kubelet --kubeconfig "$KUBECONFIG" --config /run/kubelet.yaml --node-ip 10.0.0.1 > kubelet.log 2>&1 &
 
 # dnsmasq takes the place of CoreDNS. It serves the names of the pods in the headless Service.
