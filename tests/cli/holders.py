@@ -9,6 +9,7 @@ All times are from CLOCK_MONOTONIC, so they can be compared between processes.
 """
 
 import os
+import shlex
 import signal
 import subprocess
 import sys
@@ -80,7 +81,8 @@ def holding(
     shell: Shell, directory: Path, name: str, *arguments: str, is_deaf: bool = False, **options: Any
 ) -> Iterator[Holder]:
     """Start `coord …arguments -- WORKER`. Its remaining processes are killed at the end."""
-    script = f'"{sys.executable}" -c "$WORKER" "{directory}" {name} {"deaf" if is_deaf else "-"} & wait; wait'
+    python = shlex.quote(sys.executable)
+    script = f'{python} -c "$WORKER" "{directory}" {name} {"deaf" if is_deaf else "-"} & wait; wait'
     process = shell.start(
         *arguments, "--", "sh", "-c", f"trap '' TERM; {script}" if is_deaf else script,
         env=shell.environment | {"WORKER": WORKER}, **options,

@@ -1,6 +1,7 @@
 """Shell completion of commands, options and paths. Names of znodes are never interpreted by the shell."""
 
 import os
+import shlex
 import shutil
 import sys
 from pathlib import Path
@@ -22,7 +23,7 @@ pytestmark = pytest.mark.e2e
 PROGRAM: Final = """\
 #!/bin/sh
 if [ -n "$_COORD_COMPLETE" ]; then
-    exec "{python}" -c "import coord.cli.common.znode_paths as paths, coord.cli
+    exec {python} -c "import coord.cli.common.znode_paths as paths, coord.cli
 paths.COMPLETION_TIMEOUT = 60.0
 coord.cli.main(prog_name='coord')" "$@"
 fi
@@ -135,7 +136,7 @@ def test_hostile_name_is_completed_literally(
     if shutil.which(name) is None:
         pytest.skip(f"{name} is not installed")
     program = tmp_path / "coord"
-    program.write_text(PROGRAM.format(python=sys.executable))
+    program.write_text(PROGRAM.format(python=shlex.quote(sys.executable)))
     program.chmod(0o755)
     if not os.access(program, os.X_OK):
         pytest.skip("the temporary directory is mounted with noexec")

@@ -1,6 +1,7 @@
 """Run the recipes for configuration files and service discovery through outages, bad data and failing steps."""
 
 import re
+import shlex
 import socket
 import subprocess
 from collections.abc import Callable, Iterator
@@ -64,7 +65,7 @@ class Host:
                 process.kill()
 
     def running_example(self, command: str) -> AbstractContextManager[Callable[[str], None]]:
-        return self.running(f"python '{ROOT}'/examples/{command} --servers {self.address}")
+        return self.running(f"python {shlex.quote(str(ROOT))}/examples/{command} --servers {self.address}")
 
 
 @pytest.fixture

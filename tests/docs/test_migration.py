@@ -5,6 +5,7 @@ Each machine is a loopback address and a directory. Two small scripts stand in f
 """
 
 import os
+import shlex
 import signal
 import subprocess
 import sys
@@ -41,7 +42,7 @@ HOLDER_SECONDS = 8.0  # session timeout of the lock holder that is partitioned
 PROGRAMS = {
     "ssh": 'cd "$MACHINES/$1" && shift && exec sh -c "$*"',
     "systemctl": "kill $(cat pid) && while kill -0 $(cat pid) 2>/dev/null; do sleep 0.02; done",
-    "coord": f'exec {sys.executable} -m coord "$@"',
+    "coord": f'exec {shlex.quote(sys.executable)} -m coord "$@"',
 }
 
 

@@ -1,6 +1,7 @@
 """Run the programs in examples/frameworks, with their files in the current directory."""
 
 import os
+import shlex
 import signal
 import socket
 import subprocess
@@ -24,7 +25,7 @@ def running(
 ) -> Iterator[Callable[[Callable[[], bool]], None]]:
     """Run a Python module, and yield a function that waits for a condition. Only `may_fail` allows a traceback."""
     log = Path("log")
-    arguments = [sys.executable, "-m", *command.split()]
+    arguments = [sys.executable, "-m", *shlex.split(command)]
     with (
         log.open("ab") as file,
         subprocess.Popen(arguments, stdout=file, stderr=file, pass_fds=descriptors, process_group=0) as process,

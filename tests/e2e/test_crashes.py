@@ -1,6 +1,7 @@
 """Real processes that are killed, stopped and suspended, or started on unusable directories."""
 
 import json
+import shlex
 import subprocess
 import sys
 from collections.abc import Awaitable, Callable
@@ -203,7 +204,8 @@ async def test_full_disk_ends_the_process(tmp_path: Path) -> None:
     """A limit on the file size simulates it: the first write beyond the limit fails as on a full disk."""
     ports = free_ports(1)
     data = tmp_path / "data"
-    command = f"ulimit -f 100; exec {sys.executable} -m coord serve --client 127.0.0.1:{ports[0]} --data {data}"
+    serve = [sys.executable, "-m", "coord", "serve", "--client", f"127.0.0.1:{ports[0]}", "--data", str(data)]
+    command = f"ulimit -f 100; exec {shlex.join(serve)}"
     process = await trio.lowlevel.open_process(["bash", "-c", command], stderr=subprocess.PIPE)
     with trio.fail_after(TEST_TIMEOUT):
         assert await process.wait() == 1

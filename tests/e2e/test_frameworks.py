@@ -194,8 +194,9 @@ def test_celery_workers_write_each_report_once(client: Client, broker: Path) -> 
 
 def test_elected_celery_beat_sends_tasks(client: Client, broker: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("INTERVAL", "0.2")
+    beat = shlex.join([sys.executable, "-m", "celery", "-A", "celery_beat", "beat"])
 
-    with running(f"coord elect /services/beat -- {sys.executable} -m celery -A celery_beat beat") as until:
+    with running(f"coord elect /services/beat -- {beat}") as until:
         until(lambda: any(broker.glob("*.msg")))
         assert client.lock("/services/beat").holders() != []
 

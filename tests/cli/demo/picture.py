@@ -7,6 +7,7 @@ It runs the demo in tmux, and saves the screen while the lease of a frozen leade
 
 import io
 import re
+import shlex
 import sys
 from pathlib import Path
 
@@ -23,7 +24,7 @@ HALF_EXPIRED = re.compile(r"frozen .* 1\.\d s")
 
 async def main(path: Path) -> None:
     async with terminal(COLUMNS, LINES) as window:
-        await window.enter(f"{sys.executable} -m coord demo")
+        await window.enter(f"{shlex.quote(sys.executable)} -m coord demo")
         await window.until_shown("kill -9")
         await window.until(lambda screen: bool(HALF_EXPIRED.search(screen)))
         screen = await window.run("capture-pane", "-p", "-e")

@@ -2,6 +2,7 @@
 
 import os
 import re
+import shlex
 import signal
 import sys
 from pathlib import Path
@@ -16,8 +17,8 @@ from tests.cli.tui.tmux import PROMPT, Terminal, terminal
 
 pytestmark = [pytest.mark.ci, pytest.mark.e2e, pytest.mark.needs("tmux", "ps"), pytest.mark.timeout(300)]
 
-DEMO = f"{sys.executable} -m coord demo"
-NARRATOR = f"{sys.executable} {narrator.__file__}"
+DEMO = shlex.join([sys.executable, "-m", "coord", "demo"])
+NARRATOR = shlex.join([sys.executable, narrator.__file__])
 BOX_DRAWING = re.compile("[\u2500-\u257f]")
 ESCAPE_SEQUENCE = re.compile(r"\x1b\[[?\d;]*[a-zA-Z]")
 BOLD = "\x1b[1m"
@@ -186,10 +187,10 @@ async def test_panel_is_hidden_from_ctrl_z_until_fg(coord_address: str) -> None:
 async def test_narration_continues_after_the_panel_fails(coord_address: str) -> None:
     program = (
         "from coord.cli.demo import display; del display.WRAP_OFF; "
-        f"import runpy; runpy.run_path('{narrator.__file__}', run_name='__main__')"
+        f"import runpy; runpy.run_path({narrator.__file__!r}, run_name='__main__')"
     )
     async with terminal() as window:
-        await window.enter(f'{sys.executable} -c "{program}" {coord_address}')
+        await window.enter(shlex.join([sys.executable, "-c", program, coord_address]))
         await window.until_shown("continues without its panels: NameError")
 
         os.kill(await window.program(), signal.SIGUSR1)

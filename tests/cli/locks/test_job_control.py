@@ -1,5 +1,6 @@
 """A command under a lock can use the terminal as under flock(1), and is never suspended silently."""
 
+import shlex
 import signal
 import subprocess
 import sys
@@ -13,6 +14,11 @@ from tests.cli.commands import ON_A_TERMINAL, TEST_TIMEOUT, Shell, Terminal
 
 pytestmark = pytest.mark.slow
 
+RC = """
+cd {directory}; PS1='>>'; HISTFILE=
+export PYTHON={python}
+alias coord='"$PYTHON" -m coord'
+"""
 ASK = "echo ready >/dev/tty; read line </dev/tty; echo got $line >/dev/tty"
 DEAF_PARENT = f"trap : TTIN TTOU; sh -c '{ASK}'"
 """A command that is not suspended together with its child, like timeout(1)."""
@@ -39,7 +45,7 @@ def terminal(coord_address: str, tmp_path: Path) -> Iterator[Terminal]:
     """An interactive bash, which has job control."""
     (tmp_path / "ask").write_text(ASK)
     (tmp_path / "deaf").write_text(DEAF_PARENT)
-    (tmp_path / "rc").write_text(f"cd {tmp_path}; PS1='>>'; HISTFILE=; alias coord='{sys.executable} -m coord'")
+    (tmp_path / "rc").write_text(RC.format(directory=tmp_path, python=shlex.quote(sys.executable)))
     bash = [sys.executable, "-c", ON_A_TERMINAL, "bash", "--rcfile", str(tmp_path / "rc"), "-i"]
     with Terminal(bash, Shell(coord_address)) as terminal:
         terminal.until_shown(">>")
@@ -59,13 +65,13 @@ def answer(terminal: Terminal, text: str) -> None:
         "lock /l -- sh ask </dev/null >out 2>&1",
         "lock /l -- sh ask | cat",
         "lock /l -- sh deaf | cat",
-        "lock /l -- sh -c '{python} -c \"import tty; tty.setcbreak(0)\"; sh ask' | cat",
+        """lock /l -- sh -c '"$PYTHON" -c "import tty; tty.setcbreak(0)"; sh ask' | cat""",
         "once /l --every 60 -- sh ask </dev/null",
         "elect /l --once -- sh ask",
     ],
 )
 def test_command_gets_an_answer(terminal: Terminal, line: str) -> None:
-    terminal.type(f"coord {line.format(python=sys.executable)}; echo code $?\n")
+    terminal.type(f"coord {line}; echo code $?\n")
 
     answer(terminal, "yes")
     terminal.until_shown("code 0")
@@ -75,7 +81,7 @@ def test_command_gets_an_answer(terminal: Terminal, line: str) -> None:
 def test_command_gets_an_answer_despite_a_slow_helper(terminal: Terminal, tmp_path: Path, program: str) -> None:
     (tmp_path / "slow.py").write_text(program)
 
-    terminal.type(f"{sys.executable} slow.py lock /l -- sh deaf | cat; echo code $?\n")
+    terminal.type('"$PYTHON" slow.py lock /l -- sh deaf | cat; echo code $?\n')
 
     answer(terminal, "yes")
     terminal.until_shown("code 0")
@@ -124,10 +130,10 @@ def test_ctrl_c_ends_elect_while_its_command_has_the_terminal(terminal: Terminal
 @pytest.mark.parametrize(
     ("line", "shown"),
     [
-        ("lock /l -- {python} deploy.py", "deploying"),
-        ("lock /l -- {python} deploy.py </dev/null", "deploying"),
-        ("once /l --every 60 -- {python} deploy.py", "deploying"),
-        ("elect /l --once -- {python} deploy.py", "deploying"),
+        ('lock /l -- "$PYTHON" deploy.py', "deploying"),
+        ('lock /l -- "$PYTHON" deploy.py </dev/null', "deploying"),
+        ('once /l --every 60 -- "$PYTHON" deploy.py', "deploying"),
+        ('elect /l --once -- "$PYTHON" deploy.py', "deploying"),
         ("lock /taken -- true", "rival"),
         ("elect /taken --once -- true", "standing for election"),
         ("shell commands", "/taken"),
@@ -138,7 +144,7 @@ def test_ctrl_c_ends_the_calling_script(
 ) -> None:
     (tmp_path / "deploy.py").write_text("import time\nprint('deploying')\nfor _ in range(600): time.sleep(0.1)")
     (tmp_path / "commands").write_text("watch /taken --initial")
-    (tmp_path / "script").write_text(f"{sys.executable} -m coord {line.format(python=sys.executable)}\n: >continued")
+    (tmp_path / "script").write_text(f'"$PYTHON" -m coord {line}\n: >continued')
     with connect(coord_address, name="rival") as client, client.lock("/taken"):
         terminal.type("bash script\n")
         terminal.until_shown(shown)

@@ -1,6 +1,7 @@
 """Real terminal for tests: a detached tmux session. Tests send keys to it and read its screen."""
 
 import os
+import shlex
 import subprocess
 import sys
 import uuid
@@ -95,6 +96,6 @@ async def terminal(width: int = 100, height: int = 30, **environment: str) -> As
 
 @asynccontextmanager
 async def watching(servers: str, window: Terminal, *options: str) -> AsyncIterator[Terminal]:
-    await window.enter(f"{sys.executable} -m coord top --servers {servers} {' '.join(options)}")
+    await window.enter(f"{shlex.quote(sys.executable)} -m coord top --servers {servers} {' '.join(options)}")
     await window.until_shown("coord top", "leads")
     yield window
