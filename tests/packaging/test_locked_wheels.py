@@ -7,15 +7,18 @@ from typing import Any, Final
 
 import pytest
 from packaging.markers import Marker
+from packaging.specifiers import SpecifierSet
 from packaging.tags import compatible_tags, cpython_tags, mac_platforms
 from packaging.utils import parse_wheel_filename
 from packaging.version import Version
 
 ROOT: Final = Path(__file__).parents[2]
 
+PYPROJECT: Final = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))
+
 VERSIONS: Final = [
     classifier.rpartition(" ")[2]
-    for classifier in tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]["classifiers"]
+    for classifier in PYPROJECT["project"]["classifiers"]
     if classifier.startswith("Programming Language :: Python :: 3.")
 ]
 
@@ -25,7 +28,10 @@ SYSTEMS: Final = {
     "macos-arm64": ("darwin", [*mac_platforms((13, 0), "arm64")]),
     "windows-x86_64": ("win32", ["win_amd64"]),
 }
-"""`sys.platform`, and the platforms of the wheels that the system can install."""
+"""`sys.platform`, and the platforms of the wheels that the system can install.
+
+Intel Macs are left out, because `cryptography` has no wheel for them: see coord/docs/installation.md.
+"""
 
 PURE_PYTHON: Final = {"coord", "coord-client", "pure-sasl"}
 """Packages without a wheel that are built without a compiler."""
@@ -71,6 +77,16 @@ def test_each_package_has_a_wheel(locked: list[Package], version: str, system: s
     built = {package["name"] for package in installed(locked, version, platform) if not has_wheel(package)}
 
     assert built == PURE_PYTHON
+
+
+def test_uv_chooses_only_a_python_of_the_classifiers() -> None:
+    """The test above finds the wheels for these versions. With pip, any later version is allowed."""
+    for_pip = SpecifierSet(PYPROJECT["project"]["requires-python"])
+    for_uv = for_pip & PYPROJECT["tool"]["uv"]["dependency-groups"]["dev"]["requires-python"]
+    pythons = [f"3.{minor}" for minor in range(100)]
+
+    assert list(for_uv.filter(pythons)) == VERSIONS
+    assert pythons[-1] in for_pip
 
 
 def test_image_gets_a_cryptography_without_known_advisories(locked: list[Package]) -> None:
