@@ -43,11 +43,26 @@ def test_each_test_gets_new_server(pytester: pytest.Pytester) -> None:
     run(pytester).assert_outcomes(passed=3)
 
 
-def test_fixture_of_the_guide_gives_two_tests_in_a_row_their_own_clients(pytester: pytest.Pytester) -> None:
-    (example,) = [each for each in examples_in(TESTING_GUIDE) if "client_per_process" in each.text]
-    pytester.makepyfile(example.text)
+def test_examples_of_the_guide_work_together(pytester: pytest.Pytester) -> None:
+    examples = [example.text for example in examples_in(TESTING_GUIDE) if example.language == "python"]
+    pytester.makepyfile("\n".join(examples))
 
-    run(pytester).assert_outcomes(passed=2)
+    run(pytester).assert_outcomes(passed=5)
+
+
+def test_fixture_of_the_guide_ends_cleanly_after_a_cluster_has_lost_its_quorum(pytester: pytest.Pytester) -> None:
+    (example,) = [example for example in examples_in(TESTING_GUIDE) if "client_per_process" in example.text]
+    outage = """
+@pytest.mark.parametrize("uses_client", [True, False])
+def test_outage(coord_cluster, uses_client):
+    if uses_client:
+        get_client().create("/order")
+    coord_cluster.kill(1)
+    coord_cluster.kill(2)
+"""
+    pytester.makepyfile(example.text + outage)
+
+    run(pytester, "-k", "test_outage").assert_outcomes(passed=2)
 
 
 def test_simulated_test_names_the_missing_plugin(pytester: pytest.Pytester) -> None:
