@@ -11,6 +11,7 @@ from coord_client import StaleToken
 from coord_client.fencing import FENCES_TABLE, admit_in_sql
 from coord_client.sync import connect
 from tests.docs.databases import Database, open_postgresql, open_sqlite
+from tests.docs.reader import SQL_GUIDE, examples_in
 from tests.docs.sql_libraries import LIBRARIES, example_after, load_deposit
 from tests.postgresql import running_postgresql
 from tests.requirements import POSTGRESQL
@@ -186,6 +187,40 @@ def test_successive_holders_deposit_with_their_tokens(database: Database, coord_
             exec(example_after("Pass the token"), names)
 
     assert database.balance() == 20
+
+
+@pytest.mark.parametrize("database", ["SQLite", "PostgreSQL"], indirect=True)
+def test_cleanup_deletes_only_the_rows_of_workers_that_have_exited(database: Database, coord_address: str) -> None:
+    find_token, delete_rows = (example.text for example in examples_in(SQL_GUIDE) if "FROM fences" in example.text)
+
+    def admit(resource: str, token: int) -> None:
+        with closing(database.connect()) as connection:
+            admit_in_sql(connection.cursor(), resource, token)
+            connection.commit()
+
+    with connect(coord_address) as old_worker:
+        with old_worker.lock("/locks/accounts") as held:
+            admit("accounts", held.token)
+        mails = old_worker.queue("/mails")
+        mails.put_all([b"ann", b"bob", b"eve"])
+        for _ in range(2):
+            with mails.take() as item:
+                admit(f"mails/{item.name}", item.token)
+        [(noted_token,)] = database.direct.execute(find_token)
+    with connect(coord_address) as new_worker:
+        mails = new_worker.queue("/mails")
+        with mails.take() as paused:
+            paused.release()
+        with mails.take() as finished:
+            admit(f"mails/{finished.name}", finished.token)
+
+    database.direct.execute(delete_rows.replace("4711", str(noted_token)))
+    database.direct.commit()
+
+    assert set(database.direct.execute("SELECT resource FROM fences")) == {("accounts",), (f"mails/{finished.name}",)}
+    assert paused.token > noted_token, "no deleted row could have refused a new worker"
+    with pytest.raises(StaleToken):
+        admit(f"mails/{paused.name}", paused.token)
 
 
 def test_database_timeout_unblocks_the_successor_of_a_stuck_holder(database: Database, host: str) -> None:
