@@ -107,7 +107,8 @@ async def test_terminal_without_unicode_gets_ascii_marks() -> None:
         await window.until_prompt()
 
     assert screen.isascii()
-    assert "\\" not in screen, "a character is shown as an escape sequence"
+    escapes_in_path = ascii(sys.executable).count("\\")  # the narration names the path of Python
+    assert screen.count("\\") <= escapes_in_path, "a character is shown as an escape sequence"
 
 
 @pytest.mark.parametrize("ending", ["Ctrl-C", "SIGTERM", "error"])
