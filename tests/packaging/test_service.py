@@ -13,7 +13,7 @@ from tests.certificates import Authority, peer_tls_variables, serial_of
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.packaging.processes import PACKAGING, finished, new_network, started
 
-UNIT = (PACKAGING / "coord.service").read_text().replace("/opt/coord", sys.prefix)
+UNIT = (PACKAGING / "coord.service").read_text()
 
 HANGUPS = """
 import atexit, os, signal, sys
@@ -34,8 +34,10 @@ def command_of(key: str) -> str:
 
 @pytest.mark.needs("systemd")
 def test_unit_is_valid_and_hardened(tmp_path: Path) -> None:
+    prefix = tmp_path / "prefix"
+    prefix.symlink_to(sys.prefix)  # systemd refuses a program whose path has an apostrophe
     unit = tmp_path / "coord.service"
-    unit.write_text(UNIT)
+    unit.write_text(UNIT.replace("/opt/coord", str(prefix)))
 
     verified = finished(["systemd-analyze", "verify", str(unit)], {})
     rated = finished(["systemd-analyze", "security", "--offline=true", "--threshold=20", str(unit)], {})
@@ -56,6 +58,7 @@ def test_server_notifies_systemd_and_reloads_on_sighup(tmp_path: Path) -> None:
     (members := tmp_path / "members").mkdir()
     (tmp_path / "sitecustomize.py").write_text(HANGUPS)
     command = re.sub(r" /(etc/coord|var/lib)", f" {tmp_path}", command_of("ExecStart")).split()
+    command[0] = command[0].replace("/opt/coord", sys.prefix)
     variables = {
         "COORD_MEMBERS": f"1={host}:2281,2={host}:2282",
         **peer_tls_variables(Authority(members)),
