@@ -254,7 +254,6 @@ SAME: Final[dict[str, tuple[Case, str]]] = {
     "client that accepts read-only mode": (negotiation(handshake(read_only=True)), "0 10000 16 False"),
     "unknown protocol version": (negotiation(handshake(version=42)), "0 10000 16 False"),
     "longest timeout": (negotiation(handshake(timeout_ms=2**31 - 1)), "0 40000 16 False"),
-    "timeout changes on resumption": (timeout_changes, "0 10000 16 False"),
     "no password": (first_bytes(handshake(password=None)), "session OK"),
     "empty password": (first_bytes(handshake(password=b"")), "session OK"),
     "negative zxid": (first_bytes(handshake(zxid=-1)), "session OK"),
@@ -307,6 +306,12 @@ DIFFERENT: Final = {
         "0 4000 16 False",
         "0 2000 16 False",
         "coord's elections are short enough for sessions of 2 s",
+    ),
+    "timeout changes on resumption": Difference(
+        timeout_changes,
+        "0 10000 16 False",
+        "0 20000 16 False",
+        "a client that misses the reply relies on the old timeout, so a shorter one could give a lock two holders",
     ),
     "zxid from the future": Difference(
         first_bytes(handshake(zxid=1 << 60)),

@@ -68,6 +68,8 @@ class Client:
     wire: Wire | None = None
     session: int = 0
     password: bytes = bytes(PASSWORD_BYTES)
+    timeout_ms: int = Connect.timeout_ms
+    """Timeout that the client has asked for. Like a real client, it asks for the same when it resumes the session."""
     last_zxid: int = 0
     xid: int = 0
     waiting: deque[Waiting] = field(default_factory=deque)
@@ -112,6 +114,7 @@ class Player:
         match step:
             case Connect(_, timeout_ms, has_read_only):
                 self._drop(client)
+                client.timeout_ms = timeout_ms
                 read_only = False if has_read_only else None
                 self._greet(client, ConnectRequest(0, 0, timeout_ms, 0, bytes(PASSWORD_BYTES), read_only))
             case Drop():
@@ -132,7 +135,7 @@ class Player:
         for index, client in sorted(self.clients.items()):
             self.number, self.busy = number, index
             if client.wire is None and client.session:
-                self._greet(client, ConnectRequest(0, 0, 30_000, client.session, client.password, False))
+                self._greet(client, ConnectRequest(0, 0, client.timeout_ms, client.session, client.password, False))
             self._drain(client)
             self._ask(client, Ask(index, OpCode.CLOSE_SESSION))
 
@@ -159,7 +162,7 @@ class Player:
             former.close()  # `known` explains whether a wrong password may close it
             former = None
         password = client.password if step.has_right_password else b"guess".ljust(PASSWORD_BYTES)
-        request = ConnectRequest(0, _zxid(client, step.seen), 30_000, client.session, password, False)
+        request = ConnectRequest(0, _zxid(client, step.seen), client.timeout_ms, client.session, password, False)
         self._greet(client, request)
         if former is not None and step.seen is not Seen.FUTURE:
             self._record_line(client, "the former connection is closed" if former.receive() is None else "it stands")

@@ -5,7 +5,7 @@ import pytest
 from coord_protocol import extensions
 from coord_protocol.frames import frame
 from coord_protocol.requests import ConnectRequest, ConnectResponse
-from tests.core.world import World
+from tests.core.world import TIMEOUT_MS, World
 
 
 def greet(request: ConnectRequest) -> ConnectResponse:
@@ -54,3 +54,19 @@ def test_password_is_ignored_without_a_session(password: bytes | None) -> None:
     assert response.session_id > 0
     assert response.password is not None
     assert len(response.password) == 16
+
+
+@pytest.mark.parametrize("original_ms", [3000, 30_000])
+def test_resumed_session_keeps_its_timeout(original_ms: int) -> None:
+    """The client relies on that timeout if it misses the reply. A new session shows what the handshake would get."""
+    world = World()
+    first = world.client()
+    first.send(frame(ConnectRequest(0, 0, original_ms, 0, bytes(16), False).encode()))
+    world.settle()
+    session = first.welcome()
+
+    resumed = world.client().connect(session.session_id, session.password)
+
+    assert (resumed.session_id, resumed.timeout_ms) == (session.session_id, original_ms)
+    assert world.leader.machine.leases.table[session.session_id].ttl_ms == original_ms
+    assert world.client().connect().timeout_ms == TIMEOUT_MS
