@@ -122,7 +122,8 @@ class Client(BaseClient):
         - `WaitTimeout`, from the `with` statement: another holder kept the lock until the timeout.
         - `OperationTimeout`, from the `with` statement: no server answered in time. Even without a `timeout`, the first
           answer must arrive within the client's `retry_timeout`.
-        - `LockLost`, from the `with` statement: the lock was lost during the block.
+        - `LockLost`, from the `with` statement: the lock was lost during the block, or arrived after the client's
+          close.
         """
         return Lock(
             client=self,
@@ -173,7 +174,7 @@ class Client(BaseClient):
 
         - `WaitTimeout`: another holder kept one of the locks until the timeout.
         - `OperationTimeout`: no server answered in time, as for `lock`.
-        - `LockLost`: any of the locks was lost during the block.
+        - `LockLost`: any of the locks was lost during the block, or arrived after the client's close.
         """
         locks = [
             self.lock(path, name=name, max_hold=max_hold, margin=margin, grace_period=grace_period, layout=layout)
@@ -261,7 +262,7 @@ class Client(BaseClient):
         - `OperationTimeout`: no server answered within `timeout` or, without `wait`, within the client's
           `retry_timeout`. If this worker was just claiming a period, that period is skipped.
         - `QuotaExceeded`: the servers have no room for the run. With `wait` and no `timeout`, the call waits for room.
-        - `LockLost`: the job's lock was lost during the block.
+        - `LockLost`: the job's lock was lost during the block, or arrived after the client's close.
         """
         return once_per(self, path, interval, wait=wait, timeout=timeout, grace_period=grace_period)
 

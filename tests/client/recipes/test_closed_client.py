@@ -1,15 +1,18 @@
-"""The stream of a cache ends when the client closes, even if the cache's scope is still open."""
+"""Closing a client ends the streams of its open caches, and the grants that are still on their way."""
 
-from contextlib import AsyncExitStack
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from functools import partial
 from typing import Any
 
 import anyio
 import pytest
 
-from coord_client import Client, ClientClosed
-from tests.client.backends import on_asyncio
-from tests.client.inline_server import InlineServer
+from coord_client import Client, ClientClosed, LockLost
+from coord_protocol.jute import Record
+from coord_protocol.requests import OpCode
+from tests.client.backends import on_asyncio, on_both_backends
+from tests.client.inline_server import Action, InlineServer
 from tests.client.opening import client_of
 from tests.client.records import Total, add
 
@@ -50,3 +53,42 @@ async def test_calls_of_a_replica_end_when_client_closes() -> None:
                 await call()
             assert raised.value.definite
         assert not replica.is_live
+
+
+@pytest.mark.parametrize(
+    ("grant", "last_request", "error"),
+    [
+        (lambda client: client.lock("/lock"), OpCode.CONTEND, LockLost),
+        (lambda client: client.lock("/lock", grace_period=5), OpCode.CONTEND, ClientClosed),
+        (lambda client: client.lock_all("/lock"), OpCode.CONTEND, LockLost),
+        (lambda client: client.election("/election"), OpCode.CONTEND, LockLost),
+        (lambda client: client.once_per("/job", 60), OpCode.MULTI, LockLost),
+        (lambda client: client.queue("/queue").take(), OpCode.CLAIM, ClientClosed),
+        (lambda client: client.lock("/leased").lease("ann").take_over(), OpCode.LOCK_STATUS, LockLost),
+    ],
+    ids=["lock", "grace_period", "lock_all", "election", "once_per", "item", "take_over"],
+)
+@on_both_backends
+async def test_grant_that_arrives_after_the_close_begins_no_block(
+    grant: Callable[[Client], AbstractAsyncContextManager[object]], last_request: OpCode, error: type[Exception]
+) -> None:
+    """The server has closed the session, so another client may hold the grant. The reply to closeSession is late."""
+    server = InlineServer()
+
+    def delay_grant_until_close(opcode: OpCode, _: Record | None) -> Action:
+        if opcode is OpCode.CLOSE_SESSION:
+            server.links[0].release()
+        return Action.HOLD if opcode in (last_request, OpCode.CLOSE_SESSION) else Action.SERVE
+
+    async def work(client: Client) -> None:
+        with pytest.raises(error, match="closed"):
+            async with grant(client):
+                pytest.fail("the block has begun")
+
+    async with anyio.create_task_group() as tasks, client_of(server) as client:
+        await client.queue("/queue").put(b"job")
+        await client.lock("/leased").lease("ann").acquire(ttl=60)
+        await client.put("/job/clock", b"", make_parents=True)
+        server.on_request = delay_grant_until_close
+        tasks.start_soon(work, client)
+        await anyio.sleep(1)
