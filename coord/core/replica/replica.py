@@ -342,7 +342,7 @@ class Replica:
                 self._handle_disk_answer(self._postponed.pop(0))
             if context.read_index.count:
                 context.read_index.release(self.machine.applied_index, context.budget)
-        elif self.raft.log.memberships[-1].index <= self.machine.applied_index:
+        elif self.frontend.awaits_keep_alives and self.raft.log.memberships[-1].index <= self.machine.applied_index:
             # A long batch must not delay the keep-alives behind it. Confirming them early is safe only while no
             # configuration entry is waiting: see `KeepAlives.on_committed`.
             self.frontend.on_committed(applier.preview())

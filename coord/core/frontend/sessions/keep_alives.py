@@ -10,7 +10,7 @@ soon as they are committed, so that no session is lost to another client's multi
 `coord.core.frontend.sessions.deadlines` disconnects the clients whose messages the log does not record in time.
 """
 
-from collections.abc import Iterable
+from collections.abc import Sequence
 from functools import partial
 from math import inf
 from typing import Annotated, Final, NamedTuple
@@ -69,6 +69,14 @@ class KeepAlives:
         """Time of the next keep-alive command, unless a reply waits for it."""
         self._unconfirmed: dict[int, list[_Heartbeat]] = {}
         """The heartbeats that wait for the log, by the number of their keep-alive command."""
+        self._departing: dict[int, int] = {}
+        """The sessions that commands behind a long command move or revoke, each with the zxid of the last such
+        command."""
+
+    @property
+    def has_unconfirmed(self) -> bool:
+        """Whether a heartbeat waits for the log."""
+        return bool(self._unconfirmed)
 
     def next_deadline(self) -> float:
         """Return the time at which `propose` needs a turn."""
@@ -120,16 +128,19 @@ class KeepAlives:
         self._unconfirmed[number] = heartbeats
         self._command_queue.add(commands.encode(bodies.KeepAlive(alive)), partial(self._on_applied, number))
 
-    def on_committed(self, batches: Iterable[EntryBatch]) -> None:
+    def on_committed(self, batches: Sequence[EntryBatch]) -> None:
         """Confirm the keep-alives in batches that wait for a long command, as far as their effect is certain.
 
         A session's deadline only grows while the session keeps its connection, so if the applied deadline is not before
         the lease clock of a keep-alive, the session cannot expire before that keep-alive. This also limits how far the
         state of a server with clients can lag: by one session timeout. No configuration entry may wait, because the
         commands of a removed member are skipped.
+
+        The caller must pass each waiting batch once, in the order of the log.
         """
+        self._update_departing(batches)
         origin = Origin(MemberId(self._command_queue.member), self._command_queue.incarnation)
-        if not self._unconfirmed or not self._machine.members.knows(origin.member):
+        if not self._machine.members.knows(origin.member):
             return
 
         for encoded in batches:
@@ -142,11 +153,26 @@ class KeepAlives:
                         if number in self._unconfirmed and command.body:  # an empty body renews no session
                             self._confirm_if_certain(number, batch.clock_ms)
 
+    def _update_departing(self, batches: Sequence[EntryBatch]) -> None:
+        """Add the sessions that `batches` move or revoke to `_departing`, and remove those whose commands are
+        applied."""
+        for zxid, body in commands.find_bodies(batches, bodies.AttachSession, bodies.EndLease):
+            if isinstance(body, bodies.AttachSession):
+                self._departing[body.session] = zxid
+            elif isinstance(body, bodies.EndLease):
+                self._departing[body.lease] = zxid
+
+        # This includes the command that has just attached a client to this server, even in the long command's batch.
+        applied = self._machine.applied_index
+        self._departing = {session: zxid for session, zxid in self._departing.items() if zxid > applied}
+
     def _confirm_if_certain(self, number: int, clock_ms: int) -> None:
-        """Confirm the heartbeats of a committed keep-alive whose sessions are still alive at its lease clock."""
+        """Confirm the heartbeats of a committed keep-alive whose sessions are still alive at its lease clock, and keep
+        their connections."""
         uncertain = []
         for heartbeat in self._unconfirmed.pop(number):
-            if self._has_session_at(heartbeat.connection, clock_ms):
+            connection = heartbeat.connection
+            if connection.caller.session not in self._departing and self._has_session_at(connection, clock_ms):
                 self._confirm(heartbeat)
             else:
                 uncertain.append(heartbeat)
