@@ -24,6 +24,7 @@ lost its data.
 """
 
 from collections.abc import Iterable
+from itertools import takewhile
 from math import inf
 from typing import Protocol
 
@@ -209,7 +210,7 @@ class MembershipChanges:
         """Take the next step towards the requested members. Return the command that gives up the change, or None."""
         assert not current.is_joint, "a step begins only after the previous step is committed"
         assert target.index >= self._change_index, "changes are made one after another"
-        if target == self._given_up:
+        if target == self._given_up or self._has_unapplied_give_up():
             return None  # the command that reverts the change is not applied yet
 
         # A new change starts with fresh timers and counters.
@@ -246,6 +247,13 @@ class MembershipChanges:
 
         # Step 3: change the voters.
         return self._complete(target, current, now, guard)
+
+    def _has_unapplied_give_up(self) -> bool:
+        """Return whether the log has a `GiveUpChange` that is not applied yet. A former leader may forward one at any
+        time. A leaving member that applies it accepts CRDT writes again, which a removal behind it would lose."""
+        applied = self._machine.applied_index
+        unapplied = takewhile(lambda batch: batch.last > applied, reversed(self._raft.log.batches))
+        return any(commands.find_bodies(unapplied, bodies.GiveUpChange))
 
     def _check_absent(self, target: TargetMembers, new_members: list[MemberId], now: float) -> list[MemberId]:
         """Return the new members that have not started, if a `reconfig` may complete without them now."""

@@ -9,13 +9,15 @@ from coord.core.raft.log import COMMITTED
 from coord.core.raft.types import MemberId
 from coord.core.replica.inputs import DiskSpaceChanged
 from coord.core.replica.messages import Deltas
+from coord.core.state.log import command_bodies as bodies
+from coord.core.state.log import commands
 from coord.core.state.subtrees.crdt.delta import DeltaId
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ChangeMembersRequest
 from coord_protocol.policies import policy_path
 from coord_protocol.requests import ANY_VERSION, OpCode
 from tests.core.crdt_subtrees import crdt_world, read, read_merged_values, write
-from tests.core.features.chain.world import heal, lose
+from tests.core.features.chain.world import has_entries, heal, lose
 from tests.core.features.crdt.building import changes_of, counter_delta
 from tests.core.membership import add_learner, operator
 from tests.core.users import connected, create
@@ -187,6 +189,26 @@ def test_hand_over_for_a_removal_that_was_given_up_does_not_count_for_the_next_r
     wait(world, 0.8)
 
     assert world.leader.machine.members.knows(leaving)
+
+
+@pytest.mark.parametrize("is_given_up", [True, False])
+def test_removal_does_not_complete_behind_an_unapplied_give_up(is_given_up: bool) -> None:
+    """The leaving member would accept writes between the two entries, although it has handed over."""
+    world, client, (leaving, former_leader) = start()
+    members = world.leader.machine.members
+    remove(client, leaving)
+    change = members.leaves_at(leaving)
+    assert world.leader.machine.merging.find_hand_over(leaving).leaves_at == change != 0
+    lose(world, lambda sender, receiver, message: has_entries(message))
+    command = bodies.GiveUpChange(change, "it was partitioned") if is_given_up else bodies.KeepAlive([])
+
+    world.replicas[former_leader].context.command_queue.add(commands.encode(command))
+    world.settle()
+    wait(world)
+    heal(world)
+    wait(world, 0.5)
+
+    assert (members.target, members.knows(leaving)) == (None, is_given_up)
 
 
 def test_learner_that_is_down_delays_merges_the_end_of_a_policy_and_its_own_removal() -> None:
