@@ -316,3 +316,24 @@ async def test_position_includes_the_change_set_that_is_being_handled() -> None:
             change_set = await anext(resumed)
 
         assert [event.path for event in change_set.events] == ["/next"]
+
+
+@pytest.mark.parametrize("closes", [False, True], ids=["reads the position", "closes the stream"])
+@on_both_backends
+async def test_position_in_the_callback_of_another_watch_skips_no_change(closes: bool) -> None:
+    """Both events and the transaction's reply arrive in one read, and the other watch fires first."""
+    positions: list[int] = []
+
+    def save_position(_: object) -> None:
+        if closes:
+            changes.close()
+        positions.append(changes.position)
+
+    async with scene() as (_, client, _):
+        async with client.watch("/app") as changes:
+            _, other_watch = await client.get_and_watch("/other")
+            other_watch.add_callback(save_position)
+            await client.transaction(Set("/other", b"stop"), Create("/app/last"))
+
+        async with client.watch("/app", after=positions[0]) as resumed:
+            assert await drained(resumed) == [[(CREATED, "/app/last", b"")]]
