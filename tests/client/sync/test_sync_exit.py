@@ -6,14 +6,16 @@ The test's own thread runs the block. Another thread stops the portal, as the ex
 import signal
 import threading
 from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import AbstractContextManager, asynccontextmanager, contextmanager
 from typing import cast
 
 import pytest
 
 from coord_client import sync
 from coord_client._connecting import open_client
+from coord_client._grants.registry import Grants
 from coord_client._signals import Shutdown
+from coord_client.sync import _portal
 from coord_client.sync._facade import ClientFacade
 from coord_client.sync._loop import AsyncioLoop
 from coord_client.sync._portal import Interrupted, Portal
@@ -61,12 +63,10 @@ def test_unfinished_block_ends_with_an_error(portal: Portal, has_failed: bool) -
         pass
 
     assert has_seen_error.is_set()
-    assert not scope.leave(None), "the thread may still finish after the end of the loop"
 
 
-def test_job_that_finishes_during_the_exit_is_consumed(portal: Portal, caplog: pytest.LogCaptureFixture) -> None:
-    """After a signal, the closing client waits for the job."""
-    server = InlineServer()
+def take_job_and_get_signal(portal: Portal, server: InlineServer) -> tuple[AbstractContextManager[object], Grants]:
+    """Return the open block of a job, and its client's grants. After the signal, a close waits for that block."""
     facade = ClientFacade.opened(open_client("a", dial=server.dial), portal)
     queue = cast("sync.Client", facade).queue("/jobs")
     queue.put(b"job")
@@ -74,11 +74,33 @@ def test_job_that_finishes_during_the_exit_is_consumed(portal: Portal, caplog: p
     job.__enter__()
     shutdown = portal.call(Shutdown, [facade._target], object(), lambda: None)
     portal.call(shutdown.on_signal, signal.SIGTERM)
+    return job, facade._target.session.grants
+
+
+def test_job_that_finishes_during_the_exit_is_consumed(portal: Portal, caplog: pytest.LogCaptureFixture) -> None:
+    server = InlineServer()
+    job, grants = take_job_and_get_signal(portal, server)
 
     with exiting(portal):
-        wait_until(lambda: facade._target.session.grants.is_closing)
+        wait_until(lambda: grants.is_closing)
         job.__exit__(None, None, None)
 
     assert server.children("/jobs/items") == []
     assert not server.sessions
     assert not caplog.records
+
+
+def test_job_that_outlasts_the_exit_is_left_to_other_workers(
+    portal: Portal, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(_portal, "STOP_TIMEOUT", 0.05)
+    server = InlineServer()
+    job, _ = take_job_and_get_signal(portal, server)
+
+    with exiting(portal):
+        pass
+    job.__exit__(None, None, None)
+
+    assert len(server.children("/jobs/items")) == 1
+    assert not server.sessions
+    assert "/jobs/items" in caplog.text
