@@ -6,7 +6,7 @@ from typing import Any
 import anyio
 import pytest
 
-from coord_client import Client, LockLost, NoAuth, NoNode, OperationTimeout, WaitTimeout
+from coord_client import Client, LockLost, NoAuth, OperationTimeout, WaitTimeout
 from coord_client.recipes.lease import Lease
 from coord_protocol.errors import Code
 from coord_protocol.jute import Record
@@ -146,15 +146,27 @@ async def test_take_over_whose_lock_is_lost_before_its_block_is_not_definite() -
 
 
 @on_both_backends
+async def test_take_over_whose_lock_is_lost_in_its_block_is_not_definite() -> None:
+    async with client_of(InlineServer()) as client:
+        lease = await acquire_lease(client)
+
+        with pytest.raises(LockLost, match="deleted") as raised:
+            async with lease.take_over() as held:
+                await client.delete(held.znode)
+
+    assert not raised.value.definite
+
+
+@on_both_backends
 async def test_timeout_in_the_queue_and_errors_of_a_block_stay_definite() -> None:
     async with client_of(InlineServer()) as client:
         lease = await acquire_lease(client)
 
         with pytest.raises(WaitTimeout) as timed_out:
             await client.lock("/lock").lease("bob").acquire(ttl=TTL, timeout=1)
-        with pytest.raises(NoNode) as refused:
+        with pytest.raises(LockLost) as refused:
             async with lease.take_over():
-                await client.delete("/missing")
+                await client.lock("/other").lease("ann").renew(ttl=TTL)
 
     assert timed_out.value.definite
     assert refused.value.definite
