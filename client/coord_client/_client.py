@@ -123,7 +123,7 @@ class Client(BaseClient):
         - `OperationTimeout`, from the `with` statement: no server answered in time. Even without a `timeout`, the first
           answer must arrive within the client's `retry_timeout`.
         - `LockLost`, from the `with` statement: the lock was lost during the block, or arrived after the client's
-          close.
+          close. With a `grace_period`, such a late lock raises `ClientClosed` instead.
         """
         return Lock(
             client=self,
@@ -174,7 +174,7 @@ class Client(BaseClient):
 
         - `WaitTimeout`: another holder kept one of the locks until the timeout.
         - `OperationTimeout`: no server answered in time, as for `lock`.
-        - `LockLost`: any of the locks was lost during the block, or arrived after the client's close.
+        - `LockLost`: any of the locks was lost during the block, or arrived after the client's close, as for `lock`.
         """
         locks = [
             self.lock(path, name=name, max_hold=max_hold, margin=margin, grace_period=grace_period, layout=layout)

@@ -162,7 +162,7 @@ class KeepAlives:
             elif isinstance(body, bodies.EndLease):
                 self._departing[body.lease] = zxid
 
-        # This includes the command that has just attached a client to this server, even in the long command's batch.
+        # A client that has just attached here keeps its answers, even if its command is in the long command's batch.
         applied = self._machine.applied_index
         self._departing = {session: zxid for session, zxid in self._departing.items() if zxid > applied}
 
