@@ -27,7 +27,7 @@ from coord.server.configuration.zookeeper import zookeeper_variables
 from coord.testing.local.network import Network, open_network
 from coord.testing.local.ports import LOOPBACK, free_ports
 from coord.testing.local.processes import end, open_process, open_process_group
-from coord_client import connect
+from coord_client._connecting import open_client
 from coord_protocol.errors import OperationTimeout
 
 NOT_INHERITED: Final = {*VARIABLES, "NOTIFY_SOCKET"} - {"COORD_SUPER_DIGEST"}
@@ -205,7 +205,9 @@ class LocalCluster:
                 # attempt. A client therefore connects only when the member knows a leader, and then with long timeouts.
                 if await self._knows_leader(member):
                     with suppress(OperationTimeout):
-                        async with connect(address, session_timeout=self._timeout, connect_timeout=self._timeout):
+                        async with open_client(
+                            address, session_timeout=self._timeout, connect_timeout=self._timeout, warns_of_cut=False
+                        ):
                             return
                 await trio.sleep(LEADER_POLL_INTERVAL)
         raise MemberEnded(self.exit_report(member))

@@ -29,6 +29,7 @@ def test_blocked_loop_causes_one_warning(backend: str, is_expired: bool, caplog:
     anyio.run(block_under_a_lock, backend=backend)
 
     assert caplog.text.count(WARNING) == 1
+    assert "timing.max_session" in caplog.text, "a longer timeout helps only within that limit"
 
 
 @pytest.mark.ci

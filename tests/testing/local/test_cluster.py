@@ -34,6 +34,11 @@ async def test_cluster_starts_without_warnings(tmp_path: Path, caplog: pytest.Lo
             assert caplog.messages == []
 
 
+async def test_long_timeout_of_the_probes_causes_no_warning(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    async with running(tmp_path, size=1, options=["--max-session=10"]):
+        assert not caplog.records
+
+
 async def test_members_do_not_inherit_zookeepers_variables(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """An application's tests may run with such a variable, which would stop a server."""
     monkeypatch.setenv("ZOOKEEPER_SERVERS", "zk1:2181")
