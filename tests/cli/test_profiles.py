@@ -172,3 +172,32 @@ def test_default_acl_comes_from_option_variable_or_profile(
     variables = {"XDG_CONFIG_HOME": str(tmp_path), "COORD_DEFAULT_ACL": variable}
 
     assert CliRunner().invoke(show_acl, options, env=variables).stdout == expected
+
+
+@pytest.mark.parametrize(
+    ("line", "is_warned"),
+    [
+        ("COORD_PROFILE=shop COORD_SERVERS=a", True),
+        ("COORD_PROFILE=shop --servers a", True),
+        ("--profile shop --servers a", True),
+        ("--profile shop --servers a/shop", False),
+        ("--profile shop --servers a/", False),
+        ("--profile shop COORD_SERVERS=a", False),
+        ("--profile plain --servers a", False),
+        ("--profile serverless", False),
+        ("--servers a", False),
+    ],
+)
+def test_dropped_root_of_a_named_profile_causes_a_warning(line: str, is_warned: bool, tmp_path: Path) -> None:
+    profiles = b"""
+    default = {servers = "a,b/shop"}
+    shop = {servers = "a,b/shop"}
+    plain = {servers = "a,b/"}
+    serverless = {default_acl = "world:anyone:r"}
+    """
+
+    result = run(tmp_path, profiles, line)
+
+    assert result.exit_code == 0
+    assert bool(result.stderr) == ("append /shop" in result.stderr) == is_warned
+    assert ("COORD_SERVERS" in result.stderr) == (is_warned and "COORD_SERVERS" in line)

@@ -36,7 +36,7 @@ def profiles(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         ("COORD_PROFILE=other", {}, "b:2"),
         ("COORD_SERVERS=c:3 COORD_AUTH=digest:eve:secret", {"profile": "other"}, "b:2"),
         ("COORD_SERVERS=a:1 COORD_AUTH=digest:eve:secret", {"hosts": "a:1"}, "a:1"),
-        ("", {"hosts": "a:1", "profile": "default"}, "a:1 ann"),
+        ("", {"hosts": "a:1/", "profile": "default"}, "a:1 ann"),
     ],
 )
 async def test_connect_chooses_servers_and_credentials(
@@ -68,8 +68,14 @@ async def test_default_server_is_on_this_machine(profiles: Path) -> None:
 
 async def test_credentials_of_a_profile_are_withheld_from_other_servers() -> None:
     with pytest.warns(RuntimeWarning, match="meant for a:1/app, and are not sent to c:3"):
-        async with open_client("c:3", profile="default", dial=InlineServer().dial) as client:
+        async with open_client("c:3/", profile="default", dial=InlineServer().dial) as client:
             assert client.session.handshake.credentials == []
+
+
+async def test_hosts_that_drop_the_root_of_a_profile_cause_a_warning() -> None:
+    with pytest.warns(RuntimeWarning, match="append /app to keep it"):
+        async with open_client("a:1", profile="default", dial=InlineServer().dial):
+            pass
 
 
 async def test_invalid_source_is_named(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -121,7 +121,7 @@ def test_six_commands_lead_to_a_lock_that_only_its_application_can_use(tmp_path:
 
 def assert_locked_out(servers: str, profile: str, paths: list[str]) -> None:
     """Check that the credentials of a profile can read and change none of the znodes, and create none at the root."""
-    with connect(servers, profile=profile) as client:
+    with connect(f"{servers}/", profile=profile) as client:
         client.sync()
         attempts: list[Callable[[str], object]] = [
             client.get,

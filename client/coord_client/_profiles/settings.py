@@ -67,6 +67,13 @@ def choose_settings(
     values: dict[str, Any] = {"servers": DEFAULT_SERVERS} | profile | given
     servers = values["servers"]
 
+    # Without its root, an application would take other locks than its other processes. A final "/" is intended.
+    if "profile" in given and "servers" in profile and "/" not in servers:
+        _, root = parse_hosts(profile["servers"])
+        if root:
+            source = servers if "servers" in explicit else f"{VARIABLES['servers']}={servers}"
+            warn(f"{source} replaces the profile's servers and their root; append {root} to keep it, or / to drop it")
+
     # Drop credentials from a variable or a profile if they are meant for other servers.
     auth = values.get("auth", ())
     auth_source = "auth" if "auth" in given else "profile"

@@ -103,7 +103,7 @@ def test_doctor_names_a_full_quota_and_its_first_remedy_raises_it(folder: Path) 
 def test_application_sees_only_its_own_quota(folder: Path) -> None:
     (profile,) = app(folder, "add", "mine", "--max-znodes=4").lines
     app(folder, "add", "theirs")
-    address = read_profile(profile, pytest.fail)["servers"].removesuffix("/mine")
+    address = read_profile(profile, pytest.fail)["servers"].removesuffix("mine")
 
     own = coord("quota", "list", "--json", "--profile", profile)
 
