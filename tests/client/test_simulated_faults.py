@@ -141,6 +141,20 @@ async def test_error_names_a_server_without_a_quorum(coord_world: SimulatedWorld
             await coord_world.connect(servers=servers, connect_timeout=2.0)
 
 
+async def test_client_that_had_a_plain_connection_suspects_the_quorum_before_tls(coord_world: SimulatedWorld) -> None:
+    """A server that accepts only TLS closes the connection in the same way, so TLS is still named."""
+    client = await coord_world.connect(servers=[3], retry_timeout=5)
+    coord_world.kill(1)
+    coord_world.kill(2)
+    await trio.sleep(10)
+
+    with pytest.raises(OperationTimeout) as raised:
+        await client.create("/a")
+
+    message = str(raised.value)
+    assert message.index("no quorum") < message.index("TLS")
+
+
 @pytest.mark.parametrize("write", ["add", "put", "consume"])
 async def test_close_after_a_lost_reply_is_not_definite(world: SimulatedWorld, write: str) -> None:
     client = await crdt_client(world, "counter")
