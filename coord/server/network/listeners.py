@@ -33,13 +33,12 @@ _FLAGS = {"clients": "client", "TLS clients": "tls-client", "members": "peer", "
 class CannotListen(PicklableError):
     """An address cannot be used for listening. The message names the address and says what to do."""
 
-    def __init__(self, what: str, address: Address, error: OSError) -> None:
+    def __init__(self, what: str, address: Address, error: OSError, remedy: str = "") -> None:
         self.is_in_use = error.errno == errno.EADDRINUSE
-        remedy = "stop the process that listens there" if self.is_in_use else "check the host and the port"
-        super().__init__(
-            f"cannot listen for {what} on {address}: {describe(error)}; {remedy}, or choose another address with"
-            f" --{_FLAGS[what]}"
-        )
+        if not remedy:
+            first_step = "stop the process that listens there" if self.is_in_use else "check the host and the port"
+            remedy = f"{first_step}, or choose another address with --{_FLAGS[what]}"
+        super().__init__(f"cannot listen for {what} on {address}: {describe(error)}; {remedy}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +76,7 @@ class ReservingListener(trio.abc.Listener[trio.SocketStream]):
 async def listen(settings: Settings, resources: ExitStack) -> Listeners:
     """Open the listening sockets, which `resources` closes. Raises `CannotListen`."""
     clients, tls_clients, members, http = [
-        None if address is None else resources.enter_context(await _listen(what, address))
+        None if address is None else resources.enter_context(await _listen(settings, what, address))
         for what, address in _addresses(settings).items()
     ]
     assert clients is not None, "each server has a client port"
@@ -98,7 +97,7 @@ async def try_to_listen(settings: Settings, *, skips_used: bool) -> list[Address
             if address is None:
                 continue
             try:
-                resources.enter_context(await _listen(what, address))
+                resources.enter_context(await _listen(settings, what, address))
             except CannotListen as error:
                 may_skip = skips_used and error.is_in_use
                 is_configured_twice = address in used
@@ -123,13 +122,15 @@ def read_bound_address(listener: socket.socket) -> Address:
     return Address(*listener.getsockname()[:2])
 
 
-async def _listen(what: str, address: Address) -> socket.socket:
+async def _listen(settings: Settings, what: str, address: Address) -> socket.socket:
     """Open a non-blocking listening socket. `what` is a key of `_FLAGS`, for messages. Raises `CannotListen`."""
     await _wait_for_name(what, address)
     try:
         listener = open_listener(*address, BACKLOG)
     except OSError as error:
-        raise CannotListen(what, address, error) from error
+        is_from_members = what == "members" and settings.peer is None
+        remedy = _choose_remedy_for_members(settings, address, error) if is_from_members else ""
+        raise CannotListen(what, address, error, remedy) from error
     listener.setblocking(False)
 
     ip = read_bound_address(listener).host
@@ -144,6 +145,21 @@ async def _listen(what: str, address: Address) -> socket.socket:
             address.port,
         )
     return listener
+
+
+def _choose_remedy_for_members(settings: Settings, address: Address, error: OSError) -> str:
+    """Return the remedy if this server cannot listen on its own address in `members`.
+
+    `--peer` alone would let the server start, but the other members would still connect to that address.
+    """
+    check_id = f"that is member {settings.id} in --members: if this server is another member, give its number with --id"
+    if error.errno != errno.EADDRINUSE:
+        return f"{check_id}; otherwise check the host and the port, or behind NAT give the local address with --peer"
+
+    client_ports = [client.port for client in (settings.client, settings.tls.client) if client is not None]
+    if address.port in client_ports:
+        return "that is this server's port for clients: on all servers, list other ports in --members, such as 2281"
+    return f"{check_id}; otherwise stop the process that listens there"
 
 
 async def _wait_for_name(what: str, address: Address) -> None:
