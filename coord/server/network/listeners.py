@@ -158,7 +158,10 @@ def _choose_remedy_for_members(settings: Settings, address: Address, error: OSEr
 
     client_ports = [client.port for client in (settings.client, settings.tls.client) if client is not None]
     if address.port in client_ports:
-        return "that is this server's port for clients: on all servers, list other ports in --members, such as 2281"
+        return (
+            "that is this server's port for clients: on all servers, list other ports in --members, such as 2281, 2282"
+            " and 2283"
+        )
     return f"{check_id}; otherwise stop the process that listens there"
 
 
