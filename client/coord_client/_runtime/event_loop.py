@@ -27,9 +27,6 @@ class Event(Protocol):
     def set(self) -> object:
         """Wake all tasks that wait now; later calls to `wait` return at once."""
 
-    def is_set(self) -> bool:
-        """Return whether `set` was called."""
-
     async def wait(self) -> object:
         """Wait until the event is set."""
 

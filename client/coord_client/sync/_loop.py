@@ -79,8 +79,8 @@ class AsyncioLoop:
         self._posted: deque[Callable[[], object]] = deque()
         self._tasks: dict[asyncio.Task[None], OnDeath | None] = {}
         """References to the running tasks, as asyncio keeps only weak references."""
-        self._is_finalized = False
-        """Whether the finalizer of `stop` has ended. Until then, the loop runs the posted functions."""
+        self._finalizer: Callable[[], Coroutine[Any, Any, None]] | None = None
+        """Function that runs just before the loop ends; None until `stop` is called."""
         self._ended: ThreadLatch | None = None
         """Latch of the thread that waits in `stop`."""
         self._iteration = 0
@@ -124,15 +124,11 @@ class AsyncioLoop:
     def stop(self, finalizer: Callable[[], Coroutine[Any, Any, None]], timeout: float) -> None:
         """Run `finalizer` in the loop, and then cancel all tasks. Wait up to `timeout` seconds for the loop to end."""
 
-        async def finalize() -> None:
-            try:
-                await finalizer()
-            finally:
-                self._is_finalized = True
-                self._wake.set()
+        def set_finalizer() -> None:
+            self._finalizer = finalizer
 
         self._ended = ThreadLatch()
-        self.post(partial(self.spawn, finalize))
+        self.post(set_finalizer)
         self._ended.acquire(timeout)
 
     def _run(self, created: Future[asyncio.AbstractEventLoop], report_start: Callable[[], None]) -> None:
@@ -167,7 +163,7 @@ class AsyncioLoop:
 
     async def _serve(self) -> None:
         """Run the posted functions. This is a task rather than a callback, because anyio detects the loop by a task."""
-        while not self._is_finalized:
+        while self._finalizer is None:
             await self._wake.wait()
             self._wake.clear()
             self._iteration += 1
@@ -180,3 +176,4 @@ class AsyncioLoop:
                     self._posted.popleft()()  # no variable: it would keep the call's objects alive in an idle loop
                 except Exception:
                     log.exception("a function has failed in the event loop of coord_client.sync")
+        await self._finalizer()

@@ -1,40 +1,37 @@
 """At the interpreter's exit, the block of a daemon thread has succeeded only if that thread has finished it.
 
-The test's own thread runs the block. Another thread stops the portal, as the exit handler does.
+The test's own thread runs the block. Another thread runs the exit handler, for a portal of the test.
 """
 
 import signal
 import threading
 from collections.abc import AsyncIterator, Iterator
-from contextlib import AbstractContextManager, asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager
 from typing import cast
 
 import pytest
 
 from coord_client import sync
-from coord_client._connecting import open_client
-from coord_client._grants.registry import Grants
 from coord_client._signals import Shutdown
 from coord_client.sync import _portal
 from coord_client.sync._facade import ClientFacade
-from coord_client.sync._loop import AsyncioLoop
-from coord_client.sync._portal import Interrupted, Portal
+from coord_client.sync._portal import Interrupted, Portal, get_portal
 from coord_client.sync._scope import Scope
 from tests.client.inline_server import InlineServer
-from tests.waiting import WAIT_TIMEOUT, wait_until
+from tests.client.opening import open_sync_client
+from tests.waiting import wait_until
 
 
-@pytest.fixture
-def portal() -> Portal:
-    return Portal(AsyncioLoop(lambda error: None))
+@pytest.fixture(autouse=True)
+def portal(monkeypatch: pytest.MonkeyPatch) -> Portal:
+    monkeypatch.setattr(_portal, "_processes", {})
+    return get_portal()
 
 
 @contextmanager
-def exiting(portal: Portal) -> Iterator[None]:
+def exiting() -> Iterator[None]:
     """Begin the exit, and wait for its end after the `with` block."""
-    assert isinstance(portal.loop, AsyncioLoop)
-    handler = threading.Thread(target=portal.loop.stop, args=(portal.close_scopes, WAIT_TIMEOUT))
-    portal.stop()
+    handler = threading.Thread(target=_portal._stop)
     handler.start()
     try:
         yield
@@ -42,10 +39,17 @@ def exiting(portal: Portal) -> Iterator[None]:
         handler.join()
 
 
-@pytest.mark.parametrize("has_failed", [False, True], ids=["still runs", "fails during the exit"])
-def test_unfinished_block_ends_with_an_error(portal: Portal, has_failed: bool) -> None:
-    """Without an error, `take` would consume the item. Whether that request is still sent depends on the timing."""
+def send_signal(client: sync.Client) -> None:
+    """Begin the shutdown of `stop_on_signals`, without interrupting a thread."""
+    shutdown = get_portal().call(Shutdown, [cast("ClientFacade", client)._target], object(), lambda: None)
+    get_portal().call(shutdown.on_signal, signal.SIGTERM)
+
+
+@pytest.mark.parametrize("has_returned", [False, True], ids=["still runs", "returns while calls are refused"])
+def test_open_block_ends_with_an_error(portal: Portal, has_returned: bool) -> None:
+    """Without an error, `take` would consume the item. A block may return because its helper's call was refused."""
     has_seen_error = threading.Event()
+    may_close = threading.Event()
 
     @asynccontextmanager
     async def job() -> AsyncIterator[None]:
@@ -55,52 +59,50 @@ def test_unfinished_block_ends_with_an_error(portal: Portal, has_failed: bool) -
 
     scope = Scope(portal, job())
     scope.enter()
-    if has_failed:
-        portal.stop()
-        scope.leave(ValueError())
+    portal.post(may_close.wait)
 
-    with exiting(portal):
-        pass
+    with exiting():
+        wait_until(lambda: not portal.is_usable)
+        if has_returned:
+            scope.leave(None)
+        may_close.set()
 
     assert has_seen_error.is_set()
 
 
-def take_job_and_get_signal(portal: Portal, server: InlineServer) -> tuple[AbstractContextManager[object], Grants]:
-    """Return the open block of a job, and its client's grants. After the signal, a close waits for that block."""
-    facade = ClientFacade.opened(open_client("a", dial=server.dial), portal)
-    queue = cast("sync.Client", facade).queue("/jobs")
-    queue.put(b"job")
-    job = queue.take()
-    job.__enter__()
-    shutdown = portal.call(Shutdown, [facade._target], object(), lambda: None)
-    portal.call(shutdown.on_signal, signal.SIGTERM)
-    return job, facade._target.session.grants
-
-
-def test_job_that_finishes_during_the_exit_is_consumed(portal: Portal, caplog: pytest.LogCaptureFixture) -> None:
+def test_job_that_finishes_during_the_exit_is_consumed(caplog: pytest.LogCaptureFixture) -> None:
     server = InlineServer()
-    job, grants = take_job_and_get_signal(portal, server)
+    client = open_sync_client("a", dial=server.dial)
+    grants = cast("ClientFacade", client)._target.session.grants
+    client.queue("/jobs").put(b"job")
+    job = client.queue("/jobs").take()
+    job.__enter__()
+    send_signal(client)
 
-    with exiting(portal):
+    with exiting():
         wait_until(lambda: grants.is_closing)
+        client.create("/result")
         job.__exit__(None, None, None)
 
+    assert "/result" in server.znodes
     assert server.children("/jobs/items") == []
     assert not server.sessions
     assert not caplog.records
 
 
 def test_job_that_outlasts_the_exit_is_left_to_other_workers(
-    portal: Portal, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(_portal, "STOP_TIMEOUT", 0.05)
+    monkeypatch.setattr(_portal, "DAEMON_BLOCK_TIME", 0.05)
     server = InlineServer()
-    job, _ = take_job_and_get_signal(portal, server)
+    client = open_sync_client("a", dial=server.dial)
+    client.queue("/jobs").put(b"job")
 
-    with exiting(portal):
-        pass
-    job.__exit__(None, None, None)
+    with client.queue("/jobs").take():
+        send_signal(client)
+        with exiting():
+            pass
 
     assert len(server.children("/jobs/items")) == 1
     assert not server.sessions
-    assert "/jobs/items" in caplog.text
+    assert "cuts off the holders of </jobs/items" in caplog.text
