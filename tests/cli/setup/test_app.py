@@ -59,7 +59,7 @@ def crash_before_naming(name: str, folder: Path, *arguments: str) -> None:
 
 def test_quota_applies_and_the_application_cannot_remove_it(folder: Path) -> None:
     (profile,) = app(folder, "add", "small", "--max-znodes=2").lines
-    address = read_profile(profile, pytest.fail)["servers"].removesuffix("/small")
+    address = read_profile(profile, pytest.fail)["servers"].removesuffix("small")
 
     with connect(profile=Path(profile)) as client:
         client.create("/first")
