@@ -124,6 +124,7 @@ class Client(BaseClient):
           answer must arrive within the client's `retry_timeout`.
         - `LockLost`, from the `with` statement: the lock was lost during the block, or arrived after the client's
           close. With a `grace_period`, such a late lock raises `ClientClosed` instead.
+        - `RuntimeError`, from the `with` statement: `Held.release` has cut off a block without a `grace_period`.
         """
         return Lock(
             client=self,

@@ -40,7 +40,7 @@ def test_cancelled_task_sends_no_request(name: str, backend: str) -> None:
         server = InlineServer()
         async with client_of(server) as client, client.replicated("/data/records", int) as records:
             await client.ensure_path("/data/old")
-            async with client.lock("/lock") as held:
+            async with client.lock("/lock", grace_period=0) as held:
                 await anyio.sleep(0.1)
                 server.seen.clear()
                 held.release()
@@ -59,7 +59,7 @@ def test_write_that_raises_scope_ended_is_not_applied(coord_address: str) -> Non
     with sync.connect(coord_address) as client, client.replicated("/data/records", int) as records:
         client.ensure_path("/data/old")
         for name, write in WRITES.items():
-            with client.lock("/lock") as held, client.watch("/data", recursive=True) as changes:
+            with client.lock("/lock", grace_period=0) as held, client.watch("/data", recursive=True) as changes:
                 held.release()
 
                 with pytest.raises(sync.ScopeEnded):

@@ -77,10 +77,10 @@ async def test_lost_lock_closes_inner_scopes_first(world: ClientWorld) -> None:
 @in_every_way(extensions=True)
 async def test_release_raises_no_lock_lost(world: ClientWorld) -> None:
     async with world.connect() as client:
-        async with client.lock("/lock") as held:
-            held.release()
-            await held.sleep(60)
-            raise AssertionError("the body went on")
+        with pytest.raises(RuntimeError, match="has cut off"):  # noqa: PT012
+            async with client.lock("/lock") as held:
+                held.release()
+                await held.sleep(60)
 
         assert await client.get_children("/lock") == []
 

@@ -91,7 +91,8 @@ class AsyncioScope:
 
     async def wait_for_cancelled_tasks(self) -> None:
         """Wait for the tasks that `cancel_once` has reached, so that their cleanup has a valid grant too."""
-        while self.stage is Stage.STOPPED:
+        # A cancellation that is not delivered yet would hit this wait, and replace the outcome of the finished block.
+        while self.stage is Stage.STOPPED and self._own_cancellations:
             tasks = self._find_cancelled_tasks()
             if not tasks:
                 return

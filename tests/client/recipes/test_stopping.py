@@ -563,9 +563,10 @@ async def test_each_kind_of_grant_has_the_same_methods_and_a_stale_fence_raises_
             *(client.lock("/a"), client.lock("/b", permits=2), client.election("/c"), client.once_per("/d", 60)),
             *(taken_over(client), client.queue("/jobs").take()),
         ):
-            async with scope as taken:
-                assert taken is not None
-                await use(taken)
+            with suppress(RuntimeError):  # see `test_early_release.py`
+                async with scope as taken:
+                    assert taken is not None
+                    await use(taken)
         async with client.partitions("/e", [0]).running(use_once):
             await until(lambda: len(grants) > 6)
 
@@ -591,10 +592,11 @@ async def test_functions_have_a_default_grace_period_and_blocks_have_none() -> N
             assert anyio.current_time() - stopped_at == pytest.approx(20, abs=0.01)
 
         for lock in locks:
-            async with lock as held:
-                held.release()
-                await anyio.sleep(0.01)
-                pytest.fail("the block was not cancelled")
+            with suppress(RuntimeError):  # see `test_early_release.py`
+                async with lock as held:
+                    held.release()
+                    await anyio.sleep(0.01)
+                    pytest.fail("the block was not cancelled")
 
 
 @pytest.mark.parametrize(("step_seconds", "warnings"), [(1.5, 0), (2.5, 1), (600, 1)])
