@@ -42,6 +42,22 @@ async def test_other_items_pass_a_bad_item_until_it_moves_to_the_dead_letters(au
             assert dead.name == name
 
 
+async def test_last_error_names_the_cause_and_the_groups_around_it(autojump_clock: object) -> None:
+    async def charge() -> None:
+        raise ExceptionGroup("payments", [ValueError("the card has expired")])
+
+    async def job(_: Item[bytes]) -> None:
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(charge)
+
+    async with client_of(InlineServer()) as client:
+        queue = client.queue("/jobs", max_attempts=1)
+        await queue.put(b"")
+
+        async with queue.running(job), queue.dead_letters.take(timeout=10) as dead:
+            assert str(dead.last_error).startswith("ValueError: the card has expired (in ExceptionGroup: payments")
+
+
 @pytest.mark.ci
 @pytest.mark.parametrize("how", ["run", "take", "release", "timeout", "poll"])
 async def test_broken_worker_among_healthy_workers_makes_no_dead_letters(how: str, autojump_clock: object) -> None:
