@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Callable
+from difflib import get_close_matches
 from typing import TYPE_CHECKING, Final, TypeVar, cast
 
 import click
@@ -16,6 +17,10 @@ T = TypeVar("T")
 
 is_zxid: Final = re.compile(r"[0-9]+|0[xX][0-9a-fA-F]+").fullmatch
 _is_negative_number: Final = re.compile(r"-[0-9]+(\.[0-9]+)?").fullmatch
+_has_shape_of_option: Final = re.compile(r"-\S|--[A-Za-z][a-z_-]{0,15}( [0-9]{1,4})?").fullmatch
+
+MIN_SIMILARITY: Final = 0.8
+"""Similarity to an option, from 0 to 1, at which a word counts as a typo. click's 0.6 would include `--s3cret`."""
 
 VERSION: Final = click.IntRange(0, 2**31 - 1)
 """Type of a znode's version."""
@@ -25,10 +30,26 @@ class TakesNegativeValue(click.Command):
     """A command whose last argument may be a negative number, which click would take for an option.
 
     click's `ignore_unknown_options` would also accept a mistyped option as the value, and write it to the znode.
+
+    Any other value that begins with a dash is refused. It may be a private key, so the error does not repeat it.
     """
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        return super().parse_args(ctx, self.reorder_arguments(args))
+        try:
+            return super().parse_args(ctx, self.reorder_arguments(args))
+        except click.NoSuchOption as error:
+            if self._is_mistyped_option(error.option_name):
+                problem = error.format_message()
+            else:
+                problem = "No such option; the word is not shown, as it may be a secret."
+            remedy = 'To give a value that begins with a dash, end the command with -- "VALUE", or use --file.'
+            raise click.UsageError(f"{problem} {remedy}", ctx) from None
+
+    def _is_mistyped_option(self, word: str) -> bool:
+        """Return whether an unknown word looks like an option, as `--force` and `--IF-ABSENT` do, and not a value."""
+        options = [name for parameter in self.params for name in parameter.opts]
+        similar_options = get_close_matches(word.lower(), options, cutoff=MIN_SIMILARITY)
+        return bool(_has_shape_of_option(word) or similar_options)
 
     def reorder_arguments(self, args: list[str]) -> list[str]:
         """Return the arguments with negative numbers moved behind `--`, unless they are the values of options."""

@@ -144,6 +144,7 @@ def put(
         coord put -p /app/jobs --if-absent      create an empty znode
         coord put /app/jobs/job- --sequence     create /app/jobs/job-0000000000
         coord put /app/alive ok --ttl 60        create or renew a znode that expires
+        coord put /app/key -- "$KEY"            write a value that may begin with -
 
     An existing znode keeps its ACL and its kind, so --sequence, --ephemeral and --container imply --if-absent.
     With --acl, an existing znode is written only if it has that ACL. With --if-absent, VALUE may be left out.
