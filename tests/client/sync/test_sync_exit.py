@@ -1,10 +1,12 @@
 """At the interpreter's exit, the block of a daemon thread has succeeded only if that thread has finished it.
 
-The test's own thread runs the block. Another thread runs the exit handler, for a portal of the test.
+The test's own thread runs the block. Another thread runs the exit handler, for a portal of the test, unless that
+handler must get a signal.
 """
 
 import signal
 import threading
+import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from typing import cast
@@ -12,6 +14,7 @@ from typing import cast
 import pytest
 
 from coord_client import sync
+from coord_client._runtime.platform import signal_main_thread
 from coord_client._signals import Shutdown
 from coord_client.sync import _portal
 from coord_client.sync._facade import ClientFacade
@@ -106,3 +109,27 @@ def test_job_that_outlasts_the_exit_is_left_to_other_workers(
     assert len(server.children("/jobs/items")) == 1
     assert not server.sessions
     assert "cuts off the holders of </jobs/items" in caplog.text
+
+
+def test_ctrl_c_ends_the_wait_for_a_block(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> None:
+    def press_ctrl_c() -> None:
+        wait_until(lambda: grants.is_closing)
+        signal_main_thread(signal.SIGINT)
+
+    previous_handler = signal.signal(signal.SIGINT, signal.default_int_handler)  # a background job ignores SIGINT
+    request.addfinalizer(lambda: signal.signal(signal.SIGINT, previous_handler))
+    monkeypatch.setattr(_portal, "DAEMON_BLOCK_TIME", 60)
+    server = InlineServer()
+    client = open_sync_client("a", dial=server.dial)
+    grants = cast("ClientFacade", client)._target.session.grants
+    user = threading.Thread(target=press_ctrl_c)
+
+    with client.lock("/report"):
+        send_signal(client)
+        user.start()
+        began_at = time.monotonic()
+        _portal._stop()
+    user.join()
+
+    assert time.monotonic() - began_at < _portal.STOP_TIMEOUT
+    assert not server.sessions
