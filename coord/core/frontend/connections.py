@@ -16,6 +16,7 @@ from coord.core.frontend.inputs import ConnectionId
 from coord.core.state.machine import Machine
 from coord.core.state.znodes.acl import READ, Acl, permits
 from coord.core.state.znodes.watches import Watches
+from coord_protocol.records import EventType
 from coord_protocol.requests import ConnectRequest
 
 MAX_EVENTS = 400_000
@@ -27,6 +28,10 @@ MAX_WITHHELD = 250_000
 """Limit for the watch events that ACLs withhold between two turns that serve requests: 0.3 s of work. These events have
 a limit of their own, so that clients that watch a subtree without permission cannot get its authorized watchers
 disconnected."""
+
+_WAKE_UPS = (EventType.HISTORY_GREW, EventType.ITEM_FREE)
+"""Events that only tell a client to ask again. A client that an adoption has shut out gets them too, so that its next
+request fails with `NoAuth`. Otherwise it would wait for ever, and its watch's position would pass changes."""
 
 
 class Traffic(NamedTuple):
@@ -182,7 +187,9 @@ class Connections:
         if connection is None:
             return
 
-        if permits(acl, READ, connection.caller.identities) and connection.caller.reaches(self._machine.znodes, path):
+        caller = connection.caller
+        passes_boundary = caller.reaches(self._machine.znodes, path) or event_type in _WAKE_UPS
+        if passes_boundary and permits(acl, READ, caller.identities):
             self.sent_events += 1
             if self.sent_events <= MAX_EVENTS:
                 gates = self._output.gates
