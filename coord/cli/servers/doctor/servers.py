@@ -33,6 +33,7 @@ from coord.cli.servers.doctor.machine import evaluate_median_sync
 from coord.cli.servers.doctor.security import check_security
 from coord.core.state.znodes.quotas import NEARLY_FULL
 from coord.core.status import HistoryCopy, Part, Role, SecuritySetting, ServerStatus
+from coord.server.configuration.warnings import ELECTION_CHANGE_RULE
 from coord.version import __version__
 from coord_client import Client
 from coord_client._runtime.concurrency import for_each
@@ -275,7 +276,8 @@ def _check_leaderless(check: str, status: ServerStatus) -> Finding:
         return bad(check, f"member {status.member} is not in the cluster according to its log", remedy)
     if status.role is Role.JOINING:
         return bad(check, f"member {status.member} waits to join a cluster", "announce it with `coord member add`")
-    return bad(check, f"member {status.member} knows no leader, and so opens no sessions", "see the finding `quorum`")
+    remedy = "if the finding `quorum` is not ok, follow its advice; otherwise see this member's log"
+    return bad(check, f"member {status.member} knows no leader, and so opens no sessions", remedy)
 
 
 def _check_versions(probes: Sequence[Probe]) -> Iterator[Finding]:
@@ -390,7 +392,7 @@ def _check_round_trips(leader: ServerStatus) -> Iterator[Finding]:
             "round trips",
             f"{message}: with timing.election = {leader.election_timeout_ms:g}ms, a delay can cause an election",
             "if the round trip stays so long, set timing.heartbeat to it, timing.election to 5 times it, and"
-            " timing.min_session to 20 times it, on all members",
+            f" timing.min_session to 20 times it, on all members; {ELECTION_CHANGE_RULE}",
         )
     else:
         yield ok("round trips", message)
