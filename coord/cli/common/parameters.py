@@ -34,16 +34,22 @@ class TakesNegativeValue(click.Command):
     Any other value that begins with a dash is refused. It may be a private key, so the error does not repeat it.
     """
 
+    allow_extra_args = True  # `parse_args` refuses them, because click would print the words of an unquoted value
+
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         try:
-            return super().parse_args(ctx, self.reorder_arguments(args))
+            extra_words = super().parse_args(ctx, self.reorder_arguments(args))
         except click.NoSuchOption as error:
             if self._is_mistyped_option(error.option_name):
                 problem = error.format_message()
             else:
                 problem = "No such option; the word is not shown, as it may be a secret."
-            remedy = 'To give a value that begins with a dash, end the command with -- "VALUE", or use --file.'
+            remedy = 'To give a value that begins with a dash, end the command with -- "VALUE", or use --file FILENAME.'
             raise click.UsageError(f"{problem} {remedy}", ctx) from None
+
+        if extra_words and not ctx.resilient_parsing:
+            ctx.fail("too many arguments: put VALUE in quotes, and all options before --")
+        return extra_words
 
     def _is_mistyped_option(self, word: str) -> bool:
         """Return whether an unknown word looks like an option, as `--force` and `--IF-ABSENT` do, and not a value."""

@@ -24,6 +24,14 @@ def test_value_that_is_taken_for_an_option_is_not_printed(value: str) -> None:
     assert '-- "VALUE"' in refused.stderr
 
 
+def test_unquoted_value_is_not_printed() -> None:
+    refused = Shell("127.0.0.1:1").ask("put", "/key", "--", *VALUES[0].split())
+
+    assert refused.code == 2
+    assert "s3cret" not in refused.stderr + refused.text
+    assert "in quotes" in refused.stderr
+
+
 @pytest.mark.parametrize("word", ["--if_absent", "--IF-ABSENT", "--ifAbsent", "--ttl60", "--ttl 60", "--force", "-x"])
 def test_mistyped_option_is_named(word: str) -> None:
     refused = Shell("127.0.0.1:1").ask("put", "/key", word)
