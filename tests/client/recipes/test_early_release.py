@@ -14,7 +14,7 @@ from tests.client.grants.kinds import taken_over
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of, open_sync_client
 
-CUT_OFF: Final = r"release\(\) has cut off .* end the block there, or pass grace_period=0"
+CUT_OFF: Final = r"release\(\) has cut off .* end the block there; pass grace_period=0"
 
 Block = Callable[[Client], AbstractAsyncContextManager[Any]]
 
