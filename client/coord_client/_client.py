@@ -176,6 +176,7 @@ class Client(BaseClient):
         - `WaitTimeout`: another holder kept one of the locks until the timeout.
         - `OperationTimeout`: no server answered in time, as for `lock`.
         - `LockLost`: any of the locks was lost during the block, or arrived after the client's close, as for `lock`.
+        - `RuntimeError`: `Held.release` has cut off a block without a `grace_period`.
         """
         locks = [
             self.lock(path, name=name, max_hold=max_hold, margin=margin, grace_period=grace_period, layout=layout)

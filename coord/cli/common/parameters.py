@@ -20,7 +20,7 @@ _is_negative_number: Final = re.compile(r"-[0-9]+(\.[0-9]+)?").fullmatch
 _has_shape_of_option: Final = re.compile(r"-\S|--[A-Za-z][a-z_-]{0,15}( [0-9]{1,4})?").fullmatch
 
 MIN_SIMILARITY: Final = 0.8
-"""Similarity to an option, from 0 to 1, at which a word counts as a typo. click's 0.6 would include `--s3cret`."""
+"""Similarity to an option, from 0 to 1, at which a word counts as a typo. At click's 0.6, some passwords count."""
 
 VERSION: Final = click.IntRange(0, 2**31 - 1)
 """Type of a znode's version."""
@@ -31,7 +31,8 @@ class TakesNegativeValue(click.Command):
 
     click's `ignore_unknown_options` would also accept a mistyped option as the value, and write it to the znode.
 
-    Any other value that begins with a dash is refused. It may be a private key, so the error does not repeat it.
+    Any other value that begins with a dash is refused. It may be a private key, so the error repeats it only if it
+    looks like an option.
     """
 
     allow_extra_args = True  # `parse_args` refuses them, because click would print the words of an unquoted value

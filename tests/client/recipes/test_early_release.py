@@ -49,11 +49,12 @@ INTERRUPTIBLE: Final[dict[str, Block]] = {
 async def test_block_that_is_cut_off_raises_and_frees_its_lock(kind: str) -> None:
     server = InlineServer()
     async with client_of(server) as client:
-        with pytest.raises(RuntimeError, match=CUT_OFF):  # noqa: PT012
+        with pytest.raises(RuntimeError, match=CUT_OFF) as raised:  # noqa: PT012
             async with LOCKS[kind](client) as held:
                 held.release()
                 await client.create("/result")
 
+        assert held.path in str(raised.value)
         assert "/result" not in server.znodes
         assert held.znode not in server.znodes
 

@@ -16,10 +16,12 @@ from coord_client import (
     Client,
     ClientClosed,
     Create,
+    Election,
     Grant,
     Held,
     Item,
     Leadership,
+    Lock,
     LockLost,
     Partition,
     Queue,
@@ -559,14 +561,14 @@ async def test_each_kind_of_grant_has_the_same_methods_and_a_stale_fence_raises_
     grants = list[Grant]()
     async with client_of(InlineServer()) as client:
         await client.queue("/jobs").put(b"")
-        for scope in (
-            *(client.lock("/a"), client.lock("/b", permits=2), client.election("/c"), client.once_per("/d", 60)),
-            *(taken_over(client), client.queue("/jobs").take()),
-        ):
-            with suppress(RuntimeError):  # see `test_early_release.py`
-                async with scope as taken:
-                    assert taken is not None
-                    await use(taken)
+        for lock in client.lock("/a"), client.lock("/b", permits=2), taken_over(client):
+            with pytest.raises(RuntimeError, match="has cut off"):
+                async with lock as held:
+                    await use(held)
+        for scope in client.election("/c"), client.once_per("/d", 60), client.queue("/jobs").take():
+            async with scope as taken:
+                assert taken is not None
+                await use(taken)
         async with client.partitions("/e", [0]).running(use_once):
             await until(lambda: len(grants) > 6)
 
@@ -583,8 +585,14 @@ async def ignore_stop(_: Grant) -> None:
 
 @on_both_backends
 async def test_functions_have_a_default_grace_period_and_blocks_have_none() -> None:
+    async def release_in_block(lock: Lock | Election) -> None:
+        async with lock as held:
+            held.release()
+            await anyio.sleep(0.01)
+            pytest.fail("the block was not cancelled")
+
     async with client_of(InlineServer()) as client:
-        locks = client.lock("/a"), client.lock("/b", shared=True), client.lock("/c", permits=2), client.election("/d")
+        locks = client.lock("/a"), client.lock("/b", shared=True), client.lock("/c", permits=2)
         for recipe in (client.election("/d"), client.partitions("/e", [0])):
             async with recipe.running(ignore_stop):
                 await anyio.sleep(1)
@@ -592,11 +600,9 @@ async def test_functions_have_a_default_grace_period_and_blocks_have_none() -> N
             assert anyio.current_time() - stopped_at == pytest.approx(20, abs=0.01)
 
         for lock in locks:
-            with suppress(RuntimeError):  # see `test_early_release.py`
-                async with lock as held:
-                    held.release()
-                    await anyio.sleep(0.01)
-                    pytest.fail("the block was not cancelled")
+            with pytest.raises(RuntimeError, match="has cut off"):
+                await release_in_block(lock)
+        await release_in_block(client.election("/d"))
 
 
 @pytest.mark.parametrize(("step_seconds", "warnings"), [(1.5, 0), (2.5, 1), (600, 1)])
