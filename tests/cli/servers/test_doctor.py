@@ -15,9 +15,10 @@ from coord.cli.servers.doctor import acls, machine
 from coord.cli.servers.doctor.findings import Finding, Verdict, bad
 from coord.cli.servers.doctor.machine import check_data, evaluate_syncs
 from coord.cli.servers.doctor.servers import Probe, check_servers, probe_cluster
+from coord.core.config import TimingSettings
 from coord.core.state.znodes.acl import open_entry
 from coord.core.status import DurationStatistics, HistoryCopy, HistoryStatus, Part, Role
-from coord.server.configuration.settings import Settings, TimingSettings
+from coord.server.configuration.settings import Settings
 from coord.server.configuration.warnings import implausible_settings
 from coord.testing.local.cluster import running
 from coord.testing.local.ports import free_ports
