@@ -23,8 +23,9 @@ from coord_client import Client, connect
 from coord_protocol.errors import QuotaExceeded
 from tests.backup.building import OldCluster
 from tests.backup.zookeeper_import.sample_files import snapshot, written
-from tests.cli.commands import Ended, Shell
+from tests.cli.commands import Shell
 from tests.cli.processes import coord
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120), pytest.mark.needs("mount")]
 
@@ -105,13 +106,13 @@ async def test_backup_comes_from_a_member_with_room(small_disk: Path, tmp_path_f
             for _ in range(300):
                 file.write(bytes(1 << 20))
 
-        async def run(servers: str, *arguments: str) -> Ended:
-            return await trio.to_thread.run_sync(Shell(servers).coord, *arguments)
+        def is_reported() -> bool:
+            return "the disk of member 1 is full" in Shell(cluster.servers).coord("status").text
 
-        refused = await run(cluster.address(1), "backup", str(directory / "refused"))
+        refused = await trio.to_thread.run_sync(Shell(cluster.address(1)).coord, "backup", str(directory / "refused"))
         assert refused.code == 1
         assert "member 1 cannot write a snapshot" in refused.stderr
-        assert "the disk of member 1 is full" in (await run(cluster.servers, "status")).text
+        await trio.to_thread.run_sync(wait_until, is_reported)  # a server checks its free space only once per second
 
         # The command connects to the full member, because the other member is frozen at first.
         other = 2 if await cluster.leader() == 3 else 3
