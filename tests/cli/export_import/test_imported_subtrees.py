@@ -24,6 +24,7 @@ from coord_protocol.records import MAX_ACL_ENTRIES
 from examples.replicated_bank import Account, transfer
 from tests.cli.commands import TEST_TIMEOUT, Ended, Shell
 from tests.operating import operate
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.ci, pytest.mark.e2e]
 
@@ -36,6 +37,16 @@ def copy(shell: Shell, *options: str) -> Ended:
     exported = shell.ask("export", "/old", COORD_AUTH=SUPERUSER)
     assert exported.code == 0, exported.stderr
     return shell.ask("import", "-", "/new", *options, stdin=exported.stdout, COORD_AUTH=SUPERUSER)
+
+
+def wait_until_merged(shell: Shell) -> None:
+    """Wait until the log has all writes to CRDT subtrees, because an export may lack an unmerged write."""
+
+    def count_unmerged() -> int:
+        (server,) = json.loads(shell.ask("status", "--json").stdout)["servers"]
+        return int(server["status"]["unmerged"])
+
+    wait_until(lambda: count_unmerged() == 0)
 
 
 @contextmanager
@@ -227,10 +238,12 @@ def test_crdt_subtrees_continue_in_their_copy(shell: Shell, client: Client) -> N
     client.crdt.max_register("/old/max/frost").write(-5)
     client.crdt.register("/old/register/motd").write("hello")
     client.crdt.grow_only_set("/old/set/hosts").add("web-0000000001")
+    wait_until_merged(shell)
 
     assert copy(shell).code == 0
 
     assert copy(shell).text == ""
+    wait_until_merged(shell)
     whole = shell.ask("export", "/").stdout
     client.crdt.counter("/new/counter/home").add(5)
     assert shell.ask("import", "-", stdin=whole).text == "change /new/counter/home\n"
