@@ -23,7 +23,8 @@ The modules:
     life_cycle     decides the phase of a grant, and explains the grant's times
     cancellation   cancels work on asyncio, where code can swallow a cancellation
     blocks         the `with` block of a grant, and the refusal of its writes after a loss
-    registry       all grants of one client, and the graceful shutdown of that client
+    registry       all grants of one client
+    shutdown       the graceful shutdown of a client
     admission      keeps new work from beginning during a graceful shutdown
     runner         calls the function of `run` and `running`, under one grant after another
     slow_stops     logs the functions that delay a graceful shutdown

@@ -76,14 +76,14 @@ def test_open_block_ends_with_an_error(portal: Portal, has_returned: bool) -> No
 def test_job_that_finishes_during_the_exit_is_consumed(caplog: pytest.LogCaptureFixture) -> None:
     server = InlineServer()
     client = open_sync_client("a", dial=server.dial)
-    grants = cast("ClientFacade", client)._target.session.grants
+    shutdown = cast("ClientFacade", client)._target.session.shutdown
     client.queue("/jobs").put(b"job")
     job = client.queue("/jobs").take()
     job.__enter__()
     send_signal(client)
 
     with exiting():
-        wait_until(lambda: grants.is_closing)
+        wait_until(lambda: shutdown.is_closing)
         client.create("/result")
         job.__exit__(None, None, None)
 
@@ -113,7 +113,7 @@ def test_job_that_outlasts_the_exit_is_left_to_other_workers(
 
 def test_ctrl_c_ends_the_wait_for_a_block(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> None:
     def press_ctrl_c() -> None:
-        wait_until(lambda: grants.is_closing)
+        wait_until(lambda: shutdown.is_closing)
         signal_main_thread(signal.SIGINT)
 
     previous_handler = signal.signal(signal.SIGINT, signal.default_int_handler)  # a background job ignores SIGINT
@@ -121,7 +121,7 @@ def test_ctrl_c_ends_the_wait_for_a_block(monkeypatch: pytest.MonkeyPatch, reque
     monkeypatch.setattr(_portal, "DAEMON_BLOCK_TIME", 60)
     server = InlineServer()
     client = open_sync_client("a", dial=server.dial)
-    grants = cast("ClientFacade", client)._target.session.grants
+    shutdown = cast("ClientFacade", client)._target.session.shutdown
     user = threading.Thread(target=press_ctrl_c)
 
     with client.lock("/report"):

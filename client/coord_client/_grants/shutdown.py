@@ -1,0 +1,212 @@
+"""The graceful shutdown of one client: after a signal, and before the client is closed.
+
+Every stop follows three rules, whether it is addressed to the client or to one grant:
+
+1. It reaches all work at once, so that the grace periods overlap. It does not reach the *parts* of that work: work with
+   a grace period covers the locks inside it, or all grants if it is a job (`ClientShutdown.stop_reaches`).
+2. Nothing begins that the stop would cut off (`coord_client._grants.admission`).
+3. A `run` whose function was stopped does not return as if it had finished (`Runner.call`).
+
+The shutdown cancels no `with` block by itself, because the code after that block would assume that it had finished.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import dataclass
+from math import inf
+from typing import Final, Protocol
+
+import anyio
+
+from coord_client._grants.grant import GrantKind, GrantState
+from coord_client._grants.life_cycle import CLEANUP_AFTER_STOP, GrantPhase
+from coord_client._grants.slow_stops import SlowStops, StartSoon
+from coord_client._runtime.event_loop import Event
+
+RELEASE_TIME: Final = 2.0
+"""Seconds after a cleanup for the release of its grant."""
+
+
+def is_second_ctrl_c(error: BaseException) -> bool:
+    """Return whether `error` is a `KeyboardInterrupt` that was raised while the program was handling an earlier one."""
+    return isinstance(error, KeyboardInterrupt) and isinstance(error.__context__, KeyboardInterrupt)
+
+
+def is_failure(error: BaseException | None) -> bool:
+    """Return whether `error` would make the program fail, unlike a cancellation, Ctrl-C or `sys.exit(0)`."""
+    if isinstance(error, BaseExceptionGroup):
+        return any(is_failure(inner) for inner in error.exceptions)
+    if isinstance(error, SystemExit):
+        return bool(error.code)
+    return isinstance(error, Exception)
+
+
+class Stoppable(Protocol):
+    """The part of a `Runner` that the stop uses."""
+
+    kind: GrantKind
+    outer_grants: tuple[GrantState, ...]
+    grant: GrantState | None
+    ended: Event
+    is_stopping: bool
+
+    def stop(self) -> None: ...
+
+    def only_logs(self, error: BaseException) -> bool: ...
+
+
+@dataclass(slots=True)
+class SignalBlock:
+    """The `with` block of `stop_on_signals`."""
+
+    grant: GrantState
+    """A grant that holds nothing on the servers. It lets the block be cancelled like the work of a real grant."""
+    holder: object
+    """The task or thread that runs the block."""
+    is_in_thread: bool
+    is_open: bool = True
+
+    def may_contain(self, holder: object) -> bool:
+        """Return whether the block's interruption can reach a task or thread. Tasks pass a cancellation on."""
+        return holder is self.holder or not self.is_in_thread
+
+
+class ClientShutdown:
+    """Stops the grants and runners of one client; see the module's docstring."""
+
+    def __init__(self, held: dict[GrantState, tuple[GrantState, ...]], start_soon: StartSoon) -> None:
+        """`held` is `Grants.held`, which the registry keeps up to date."""
+        self._held = held
+        self.slow_stops = SlowStops(start_soon)
+        self.runners: dict[Stoppable, None] = {}
+        """Runners whose loops have begun and not ended."""
+        self.signal_block: SignalBlock | None = None
+        """The block of the `stop_on_signals` that has begun the stop; None without a signal."""
+        self.failed_at = -inf
+        """Time of the latest `record_failure`."""
+        self.is_stopping = False
+        """Whether the graceful shutdown of the whole client has begun."""
+        self.is_closing = False
+        """Whether the client is closed as soon as its running work has ended."""
+        self.is_finished = False
+        """Whether the client is about to be closed, so that no runner may begin, and no block is waited for."""
+        self.top_task: asyncio.Task[None] | None = None
+        """The client's top-level task; None on trio."""
+
+    @property
+    def max_shutdown_time(self) -> float:
+        """Seconds that a stop may take from now on: the rest of the grace periods, the cleanup, and the release."""
+        return self._remaining_grace_period + CLEANUP_AFTER_STOP + RELEASE_TIME
+
+    @property
+    def _remaining_grace_period(self) -> float:
+        """Seconds that are left of the longest grace period. The parts of other work have none of their own."""
+        longest = 0.0
+        for grant, blocks in self._held.copy().items():  # at the interpreter's exit, another thread reads this property
+            is_part = any(outer.covers(grant.kind) for outer in blocks)
+            if not is_part:
+                longest = max(longest, grant.remaining_grace_period)
+        return longest
+
+    @property
+    def are_all_tasks_cancelled(self) -> bool:
+        """Whether asyncio has cancelled all tasks, as `asyncio.run` does at its end. No runner can prevent that."""
+        return self.top_task is not None and self.top_task.cancelling() > 0
+
+    def stop_reaches(self, kind: GrantKind, blocks: Sequence[GrantState]) -> bool:
+        """Return whether a stop of the client, or of one of `blocks`, reaches a grant of this kind inside them."""
+        for outer in reversed(blocks):
+            if outer.covers(kind):
+                return False
+            if outer.phase is GrantPhase.STOPPING:
+                return True
+        return self.is_stopping
+
+    def record_failure(self, error: BaseException | None, blocks: Sequence[GrantState]) -> None:
+        """If `error` is a failure of work inside `blocks`, let a shutdown leave that error time to get out."""
+        if error is None or not is_failure(error):
+            return
+        if not any(runner.only_logs(error) for runner in self.find_runners_around(blocks)):
+            self.failed_at = anyio.current_time()
+
+    def stop(self) -> None:
+        """Begin the graceful shutdown of the client."""
+        self.is_stopping = True
+        for runner in self.runners:
+            if self.stop_reaches(runner.kind, runner.outer_grants):
+                runner.stop()
+        for grant, blocks in self._held.items():
+            if self.stop_reaches(grant.kind, blocks):
+                grant.stop(cancels_work=False)
+
+    async def wait_for_work(self) -> None:
+        """After `stop`, wait until the running work has ended or has used up its grace period."""
+        with anyio.move_on_after(self._remaining_grace_period):
+            await self._wait_for_held_grants()
+            # This covers the claims that were in flight. A loop would not end while threads begin new requests.
+            await self._wait_for_held_grants()
+
+    async def _wait_for_held_grants(self) -> None:
+        for grant in list(self._held):
+            # The end of an inner grant can shorten the grace period.
+            while grant.grace_period and grant.remaining_grace_period and not grant.has_ended:
+                await grant.wait_for_transition(min(grant.grace_ends_at, grant.life.lost_at))
+
+    def abort_stop(self) -> None:
+        """If a function of `run` or `running` is stopping, end all such functions at once.
+
+        This handles a second Ctrl-C in a program that does not use `stop_on_signals`.
+        """
+        if not any(runner.is_stopping for runner in self.runners):
+            return
+        for runner in self.runners:
+            runner.stop()
+            if runner.grant is not None:
+                runner.grant.abort()
+
+    def find_runners_around(self, blocks: Sequence[GrantState]) -> list[Stoppable]:
+        """Return the runners in whose functions the code inside `blocks` runs."""
+        return [runner for runner in self.runners if runner.grant in blocks]
+
+    async def finish(self, blocks: Sequence[GrantState] = (), *, deadline: float = inf) -> None:
+        """Call `stop`, and wait for the runners. Only after a signal, also wait for the open `with` blocks.
+
+        `blocks` are the blocks around the caller. Their work is waiting for this call, so it is not waited for.
+        The wait ends at `deadline` at the latest. The blocks get no second wait in a later call.
+        """
+        calling_runners = self.find_runners_around(blocks)
+        self.is_closing = True
+        self.stop()
+
+        with anyio.CancelScope(deadline=min(deadline, anyio.current_time() + self.max_shutdown_time)):
+            while runner := self._find_runner_to_await(calling_runners):
+                if self.stop_reaches(runner.kind, runner.outer_grants):  # the job around it may have ended since
+                    runner.stop()
+                await runner.ended.wait()
+            waits_for_blocks = self.signal_block is not None and not self.is_finished
+            while waits_for_blocks and (grant := self._find_other_open_block(blocks)):
+                await grant.wait_lost()
+
+        # Stop the runners that were not waited for, or that have outlasted the wait.
+        self.is_finished = True
+        for runner in self.runners:
+            runner.stop()
+
+    def _find_runner_to_await(self, calling_runners: Sequence[Stoppable]) -> Stoppable | None:
+        """Return a runner that can end while the functions of `calling_runners` are waiting, or None."""
+        for runner in self.runners:
+            if not calling_runners:
+                return runner
+            # A partitioner's runner has no grant. It waits for the runners of its partitions, and so for the caller.
+            if runner.grant is not None and runner not in calling_runners:
+                return runner
+        return None
+
+    def _find_other_open_block(self, own_blocks: Sequence[GrantState]) -> GrantState | None:
+        """Return a valid grant whose block is open and not among `own_blocks`, or None."""
+        for grant in self._held:
+            if grant.callers_in_block and not grant.has_ended and grant not in own_blocks:
+                return grant
+        return None
