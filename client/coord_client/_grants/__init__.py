@@ -21,6 +21,7 @@ The modules:
     handle         the class `Grant`, which applications see
     grant          `GrantState`: a grant's deadline, its graceful shutdown, and the cancellation of its work
     life_cycle     decides the phase of a grant, and explains the grant's times
+    messages       the errors and log messages about the end of a grant
     cancellation   cancels work on asyncio, where code can swallow a cancellation
     blocks         the `with` block of a grant, and the refusal of its writes after a loss
     registry       all grants of one client
