@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, cast
 import anyio
 
 from coord_client.sync._facade import Facade
-from coord_client.sync._portal import get_portal
+from coord_client.sync._process import get_portal
 from tests.client.opening import open_sync_client
 
 if TYPE_CHECKING:

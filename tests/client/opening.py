@@ -7,7 +7,7 @@ from coord_client import Client, sync
 from coord_client._connecting import open_client
 from coord_client._session.host_provider import HostProvider
 from coord_client.sync._facade import ClientFacade
-from coord_client.sync._portal import get_portal
+from coord_client.sync._process import get_portal
 from coord_protocol.address import Address
 from tests.client.inline_server import InlineServer
 

@@ -16,9 +16,10 @@ import pytest
 from coord_client import sync
 from coord_client._runtime.platform import signal_main_thread
 from coord_client._signals import Shutdown
-from coord_client.sync import _portal
+from coord_client.sync import _exit, _process
 from coord_client.sync._facade import ClientFacade
-from coord_client.sync._portal import Interrupted, Portal, get_portal
+from coord_client.sync._portal import Interrupted, Portal
+from coord_client.sync._process import get_portal
 from coord_client.sync._scope import Scope
 from tests.client.inline_server import InlineServer
 from tests.client.opening import open_sync_client
@@ -27,14 +28,14 @@ from tests.waiting import wait_until
 
 @pytest.fixture(autouse=True)
 def portal(monkeypatch: pytest.MonkeyPatch) -> Portal:
-    monkeypatch.setattr(_portal, "_processes", {})
+    monkeypatch.setattr(_process, "_processes", {})
     return get_portal()
 
 
 @contextmanager
 def exiting() -> Iterator[None]:
     """Begin the exit, and wait for its end after the `with` block."""
-    handler = threading.Thread(target=_portal._stop)
+    handler = threading.Thread(target=_process._stop)
     handler.start()
     try:
         yield
@@ -96,7 +97,7 @@ def test_job_that_finishes_during_the_exit_is_consumed(caplog: pytest.LogCapture
 def test_job_that_outlasts_the_exit_is_left_to_other_workers(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(_portal, "DAEMON_BLOCK_TIME", 0.05)
+    monkeypatch.setattr(_exit, "DAEMON_BLOCK_TIME", 0.05)
     server = InlineServer()
     client = open_sync_client("a", dial=server.dial)
     client.queue("/jobs").put(b"job")
@@ -118,7 +119,7 @@ def test_ctrl_c_ends_the_wait_for_a_block(monkeypatch: pytest.MonkeyPatch, reque
 
     previous_handler = signal.signal(signal.SIGINT, signal.default_int_handler)  # a background job ignores SIGINT
     request.addfinalizer(lambda: signal.signal(signal.SIGINT, previous_handler))
-    monkeypatch.setattr(_portal, "DAEMON_BLOCK_TIME", 60)
+    monkeypatch.setattr(_exit, "DAEMON_BLOCK_TIME", 60)
     server = InlineServer()
     client = open_sync_client("a", dial=server.dial)
     shutdown = cast("ClientFacade", client)._target.session.shutdown
@@ -128,8 +129,8 @@ def test_ctrl_c_ends_the_wait_for_a_block(monkeypatch: pytest.MonkeyPatch, reque
         send_signal(client)
         user.start()
         began_at = time.monotonic()
-        _portal._stop()
+        _process._stop()
     user.join()
 
-    assert time.monotonic() - began_at < _portal.STOP_TIMEOUT
+    assert time.monotonic() - began_at < _exit.STOP_TIMEOUT
     assert not server.sessions

@@ -19,7 +19,7 @@ import pytest
 
 from coord import EmbeddedServer
 from coord_client import sync
-from coord_client.sync._portal import get_portal
+from coord_client.sync._process import get_portal
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.ci, pytest.mark.e2e]
