@@ -6,7 +6,7 @@ Each case checks that:
 2. the code after unfinished work does not run;
 3. the program ends within 27 s: 20 s of grace, 5 s of cleanup, and 2 s for the release.
 
-`test_shutdown_rules.py` has the cases for threads.
+`test_rules.py` has the cases for threads.
 """
 
 import signal

@@ -1,4 +1,4 @@
-"""Details of graceful shutdowns, in virtual time. `tests/client/test_graceful_shutdown.py` has the table of all
+"""Details of graceful shutdowns, in virtual time. `test_graceful_shutdown.py` has the table of all
 endings."""
 
 import asyncio
