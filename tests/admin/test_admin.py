@@ -17,16 +17,16 @@ def test_admin_refuses_a_client_for_threads(coord_server: EmbeddedServer) -> Non
         connect(coord_server.address) as client,
         pytest.raises(TypeError, match=r"not coord_client\.sync\.Client.*anyio\.run"),
     ):
-        Admin(client)  # type: ignore[arg-type]
+        Admin(client)
 
 
 async def test_history_names_an_argument_of_a_wrong_type() -> None:
     async with client_of(InlineServer()) as client:
         history = Admin(client).history
         with pytest.raises(TypeError, match=r"at must be a zxid \(an int\), a datetime or a timedelta, not str"):
-            await history.read("/a", at="2h")  # type: ignore[arg-type]
+            await history.read("/a", at="2h")
         with pytest.raises(TypeError, match="limit must be int, not str"):
-            await history.changes("/a", limit="5")  # type: ignore[arg-type]
+            await history.changes("/a", limit="5")
 
 
 async def test_leadership_transfer_has_an_unknown_outcome_after_a_lost_reply() -> None:

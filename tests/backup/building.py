@@ -41,7 +41,7 @@ class OldCluster:
             self.batches.append(batch)
             apply(batch, origin, on_outcome)
 
-        self.world.machine.apply = recorded  # type: ignore[method-assign]
+        self.world.machine.apply = recorded
         self.world.do(make.init_cluster(CLUSTER, SECRET))
         infos = tuple([MemberInfo(member, address) for member, address in MEMBERS.items()])
         self.append(encode_configuration(Configuration(tuple(MEMBERS), infos=infos)), is_configuration=True)

@@ -230,7 +230,7 @@ def test_restore_refuses_non_empty_directory(backup: Path, tmp_path: Path) -> No
 
 def test_cluster_without_any_entry_cannot_be_restored(tmp_path: Path) -> None:
     class Nothing:
-        cluster, end, log_hash, size, is_final = 0, LogId(0, 0), bytes(16), 0, False  # type: ignore[arg-type]
+        cluster, end, log_hash, size, is_final = 0, LogId(0, 0), bytes(16), 0, False
 
         def pieces(self) -> list[bytes]:
             return []
@@ -239,7 +239,7 @@ def test_cluster_without_any_entry_cannot_be_restored(tmp_path: Path) -> None:
 
     nothing = Nothing()
     with pytest.raises(BootstrapError, match="start new members"):
-        bootstrap_member(load(nothing), nothing, new_member(), RealFiles(str(tmp_path)))  # type: ignore[arg-type]
+        bootstrap_member(load(nothing), nothing, new_member(), RealFiles(str(tmp_path)))
 
 
 def test_restore_ends_a_long_lease_without_moving_the_lease_clock(tmp_path: Path) -> None:

@@ -82,6 +82,6 @@ def on_both_backends(test: Callable[..., Awaitable[None]]) -> Callable[..., None
 
     # pytest finds the fixtures and the parameters in the signature.
     parameters = [*signature(test).parameters.values(), Parameter("backend", Parameter.KEYWORD_ONLY)]
-    run.__signature__ = Signature(parameters)  # type: ignore[attr-defined]
+    run.__signature__ = Signature(parameters)
     with_backends: Callable[..., None] = pytest.mark.parametrize("backend", ["trio", "asyncio"])(run)
     return with_backends

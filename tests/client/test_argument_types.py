@@ -17,10 +17,10 @@ CALLS: dict[str, Callable[[Any], Awaitable[object]]] = {
     "data must be bytes, not str: use data.encode()": lambda client: client.put("/a", "text"),
     "data must be bytes, not dict: use json.dumps(data).encode()": lambda client: client.put("/a", {}),
     "data must be bytes, not list: use json.dumps(data).encode()": lambda client: client.create("/a", []),
-    "data must be bytes, not int": lambda client: client.transaction(Create("/a", 7)),  # type: ignore[arg-type]
-    "ephemeral must be bool, not tuple": lambda client: client.transaction(Create("/a", b"", OPEN_ACL_UNSAFE)),  # type: ignore[arg-type]
-    "head must be LogHead, not NoneType": lambda client: Admin(client).prove(None),  # type: ignore[arg-type]
-    "head must be LogHead, not str": lambda client: Admin(client).prove("1:1:00"),  # type: ignore[arg-type]
+    "data must be bytes, not int": lambda client: client.transaction(Create("/a", 7)),
+    "ephemeral must be bool, not tuple": lambda client: client.transaction(Create("/a", b"", OPEN_ACL_UNSAFE)),
+    "head must be LogHead, not NoneType": lambda client: Admin(client).prove(None),
+    "head must be LogHead, not str": lambda client: Admin(client).prove("1:1:00"),
     "path must be str, not PosixPath": lambda client: client.get(Path("/a")),
     "path must be str, not bytes": lambda client: client.create(b"/a", sequence=True),
     "version must be int, not NoneType": lambda client: client.delete("/a", None),

@@ -133,7 +133,7 @@ async def test_invalid_writes_are_explained(client: Client) -> None:
 
     for amount in (1.5, True):
         with pytest.raises(TypeError, match="amount must be int"):
-            await counter.add(amount)  # type: ignore[arg-type]
+            await counter.add(amount)
     with pytest.raises(ExtensionError, match=r"refused: '\+\d+' is not \+N or -N with at most 18 digits$"):
         await counter.add(2**70)
     with pytest.raises(NoNode, match=r"^/counter/a: no such znode: create it first, as the parent of /counter/a/b"):

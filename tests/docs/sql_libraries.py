@@ -92,7 +92,7 @@ def django_model() -> type:
     settings.configure(LOGGING_CONFIG=None)
     django.setup()
 
-    class Account(models.Model):  # type: ignore[misc]
+    class Account(models.Model):
         balance = models.IntegerField()
 
         class Meta:

@@ -131,7 +131,7 @@ class Contest:
                 leader = await self.cluster.leader()
                 await self.cluster.kill(leader)
             goals = {name: grants[name] + GRANTS for name in names}
-            await until(lambda goals=goals: all(grants[name] >= goal for name, goal in goals.items()))  # type: ignore[misc]
+            await until(lambda goals=goals: all(grants[name] >= goal for name, goal in goals.items()))
             if kill:
                 await self.cluster.start(leader)
         assert self.witness.breaches == []

@@ -30,7 +30,7 @@ async def test_read_consistency(tmp_path: Path) -> None:
             assert found.server == leader
             assert (await client.reads().get("/a")).server == leader
             with pytest.raises(ValueError, match="'strict' is not a read consistency"):
-                client.reads("strict")  # type: ignore[arg-type]
+                client.reads("strict")
 
         cluster.network.isolate(follower)
         async with connect(cluster.address(follower), read_only=True, connect_timeout=20) as alone:

@@ -38,13 +38,13 @@ PROPERTIES = {
 }
 
 
-class CreateContainer(Create):  # type: ignore[misc]
+class CreateContainer(Create):
     """createContainer, which kazoo lacks."""
 
     type = 19
 
 
-class CreateTTL(Create):  # type: ignore[misc]
+class CreateTTL(Create):
     type = 21
     ttl_ms = 3_600_000
 

@@ -144,7 +144,7 @@ def test_close_session_with_and_without_paths_is_read(tmp_path: Path, paths: lis
 
 @pytest.mark.parametrize("form", [{}, {"digest": (5, 2, 1)}, {"zxid": 5}, {"digest": (5, 2, 1), "zxid": 5}], ids=str)
 def test_snapshots_of_all_releases_are_read(tmp_path: Path, form: dict[str, int]) -> None:
-    base = snapshot({9: 30_000}).znode("/a", b"x", acl=2, zxid=4, owner=9).finished(**form)  # type: ignore[arg-type]
+    base = snapshot({9: 30_000}).znode("/a", b"x", acl=2, zxid=4, owner=9).finished(**form)
 
     found = read(written(tmp_path, {"snapshot.5": base, "log.4": log_file(entry(4, CREATE, create("/a", b"x", 9)))}))
 
@@ -254,7 +254,7 @@ def test_zxids_have_no_gap_within_epoch(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("form", [{"digest": (9, 2, 1)}, {"zxid": 9}], ids=["3.6", "3.9 without digests"])
 def test_missing_logs_are_detected(tmp_path: Path, form: dict[str, int]) -> None:
-    base = snapshot().finished(**form)  # type: ignore[arg-type]
+    base = snapshot().finished(**form)
     written(tmp_path, {"snapshot.5": base})
     with pytest.raises(BootstrapError, match="name the server's dataLogDir with --log-dir"):
         read(tmp_path)

@@ -84,7 +84,7 @@ def test_removal_waits_before_the_change_and_replacement_after_it(
         return Reply(Code.OK, StatusResponse(encode_json(status)).encode())
 
     class InlineCluster(ClusterOptions):
-        def connect(self, **options: Any) -> AbstractAsyncContextManager[Client]:  # type: ignore[override]
+        def connect(self, **options: Any) -> AbstractAsyncContextManager[Client]:
             return super().connect(**options | {"dial": server.dial, "status_only": False})
 
     server.on_request = answer

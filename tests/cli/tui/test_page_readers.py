@@ -161,7 +161,7 @@ async def test_summary_ignores_invalid_data_but_no_programming_error(client: Cli
 
     assert (await read_summary(client, partitions, 0, 0)).text == ""
     with pytest.raises(TypeError):
-        await read_summary(client, job, 0, "now")  # type: ignore[arg-type]
+        await read_summary(client, job, 0, "now")
 
 
 async def test_details_of_a_queue_list_its_items(coord_address: str) -> None:

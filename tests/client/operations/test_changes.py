@@ -45,7 +45,7 @@ async def drained(changes: ChangeStream) -> list[list[tuple[EventType, str, byte
 @asynccontextmanager
 async def scene(**settings: int) -> AsyncIterator[tuple[InlineServer, Client, Client]]:
     """A server with /app and /other, the client that watches, and a client that writes."""
-    server = InlineServer(**settings)  # type: ignore[arg-type]
+    server = InlineServer(**settings)
     async with client_of(server, name="watcher") as client, client_of(server) as writer:
         await writer.create("/app")
         await writer.create("/other")
@@ -256,7 +256,7 @@ async def test_invalid_positions_and_zookeeper_are_reported() -> None:
             (at_zookeeper, "now", ExtensionUnavailable),
         ):
             with pytest.raises(error):
-                async with who.watch("/app", after=after):  # type: ignore[arg-type]
+                async with who.watch("/app", after=after):
                     pass
 
 

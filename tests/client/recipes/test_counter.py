@@ -30,7 +30,7 @@ async def test_add_returns_previous_and_new_value(world: ClientWorld) -> None:
         assert await counter.value() == 3
 
         with pytest.raises(ValueError, match="holds integers"):
-            await counter.add(0.5)  # type: ignore[arg-type]
+            await counter.add(0.5)
 
 
 @in_every_way(extensions=True)

@@ -56,7 +56,7 @@ async def test_item_has_the_value_that_a_queue_or_a_draft_has_put(world: ClientW
 @in_every_way(extensions=True)
 async def test_wrong_value_is_refused_before_anything_is_sent(world: ClientWorld) -> None:
     wrong: list[tuple[Any, Any]] = [
-        *((bytes, "text"), (bytes, 5), (Resize, b"{}"), (Resize, {"width": 7}), (Resize, Resize(5.7))),  # type: ignore[arg-type]
+        *((bytes, "text"), (bytes, 5), (Resize, b"{}"), (Resize, {"width": 7}), (Resize, Resize(5.7))),
         *((Payment, Resize(7)), (Mail, Resize(7)), (Mail, Mail.model_construct(to=5))),
     ]
     async with world.connect() as client, client.replicated("/state") as state:

@@ -156,9 +156,9 @@ class Incomparable:
         (float, float("nan"), "cannot be encoded"),
         (str, "\ud800", "cannot be encoded"),
         (Any, {1: (2,)}, "would be read again as {'1': \\[2\\]}"),
-        (dict[str, Seat], {"a": Seat(1, ["ann"])}, r"\['ann'\] would be read again as {'ann'} @ \$.a.guests"),  # type: ignore[arg-type]
+        (dict[str, Seat], {"a": Seat(1, ["ann"])}, r"\['ann'\] would be read again as {'ann'} @ \$.a.guests"),
         (Order, {"state": "open"}, "cannot be encoded"),
-        (Order, Order(None, [], "lost"), r"\$.state"),  # type: ignore[arg-type]
+        (Order, Order(None, [], "lost"), r"\$.state"),
         (Order, Special(None, [], "open"), "would be read again as Order"),
         (Ticket, Ticket(soldAt=NOON).model_copy(update={"price": -1}), "greater than or equal to 0"),
         (Incomparable, Incomparable(), "__eq__"),
@@ -269,7 +269,7 @@ async def test_records_are_bytes_by_default() -> None:
     async with client_of(server) as client, client.replicated("/r") as records:
         await records.update(lambda draft: draft.update(empty=b"", binary=b"\xff"))
         with pytest.raises(TypeError, match="/r/text: the value must be bytes, not str"):
-            await records.set("text", "a")  # type: ignore[arg-type]
+            await records.set("text", "a")
 
         assert dict(records) == {"empty": b"", "binary": b"\xff"}
         assert server.znodes["/r/binary"].data == b"\xff"

@@ -166,7 +166,7 @@ async def test_clean_up_gets_time_and_foreign_cancellation_is_an_error() -> None
 async def test_plain_function_is_refused_at_once() -> None:
     async with client_of(InlineServer()) as client:
         with pytest.raises(TypeError, match=r"use coord_client\.sync"):
-            client.election(PATH).running(print)  # type: ignore[arg-type]
+            client.election(PATH).running(print)
 
 
 async def test_client_whose_login_is_refused_in_the_background_does_not_seem_to_reconnect() -> None:

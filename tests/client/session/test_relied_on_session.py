@@ -201,7 +201,7 @@ class Expiry:
         self._position = position
         self._requests = 0
         self._call = scene.client.session.call
-        scene.client.session.call = self._call_and_expire  # type: ignore[method-assign]
+        scene.client.session.call = self._call_and_expire
 
     async def _call_and_expire(self, request: Request, *arguments: Any, **options: Any) -> Request:
         is_due = self._requests == self._position

@@ -123,7 +123,7 @@ def _cleans_up_in_the_jobs_greenlet(server: str) -> None:
         raise ZeroDivisionError
 
     handler = logging.Handler(logging.ERROR)
-    handler.emit = record_thread  # type: ignore[method-assign, assignment]
+    handler.emit = record_thread
     logging.getLogger("coord_client").addHandler(handler)
     with connect(server) as client:
         jobs = client.queue("/failing", max_attempts=1)

@@ -5,7 +5,7 @@ import time
 import traceback
 from collections.abc import AsyncIterator, Callable
 from concurrent.futures import Future, ThreadPoolExecutor
-from typing import Any, assert_type
+from typing import Any
 
 import pytest
 
@@ -85,7 +85,6 @@ def test_closed_client_is_replaced(coord_address: str) -> None:
     def get_client() -> Client:
         return connect(coord_address)
 
-    assert_type(get_client(), Client)
     get_client().close()
 
     with get_client() as client:

@@ -1,12 +1,13 @@
 """Tests of the stubs of `coord_client.sync`: up to date, and correct for a type checker."""
 
-from contextlib import AbstractContextManager
-from typing import assert_type
+import subprocess
+import sys
+from pathlib import Path
 
 import pytest
 
 import coord_client.sync
-from coord_client.sync import ChangeStream, Client, Contender, Held, Lock, Set, Stat, Stream, Watch, Znode
+from coord_client.sync import Client
 from tests.client.sync.sync_stubs import PATH, Stub
 
 
@@ -27,17 +28,11 @@ def test_declared_names_exist_at_run_time() -> None:
     assert "async with" not in Client.watch.__doc__
 
 
-def what_a_type_checker_knows(client: Client, lock: Lock) -> None:
-    """Never called; checked by mypy."""
-    assert_type(client.get("/a"), Znode)
-    assert_type(client.create("/a"), str)
-    assert_type(client.create("/a", include_stat=True), tuple[str, Stat])
-    assert_type(client.get_and_watch("/a")[1], Watch)
-    assert_type(client.watch("/a"), AbstractContextManager[ChangeStream])
-    assert_type(client.transaction(Set("/a", b"")), list[str | Stat | None])
-    assert_type(client.election("/a").watch_leader(), AbstractContextManager[Stream[Contender | None]])
-    assert_type(lock.holders(), list[Contender])
-    assert_type(lock.name, str)
-    with lock as held:
-        assert_type(held, Held)
-        assert_type(held.token, int)
+@pytest.mark.needs("ci group")
+def test_type_checker_knows_the_types_of_results(tmp_path, pytestconfig):
+    program = Path(__file__).with_name("typed_program.py")
+    command = [sys.executable, "-m", "mypy", "--cache-dir", tmp_path, program]
+
+    result = subprocess.run(command, cwd=pytestconfig.rootpath, capture_output=True, text=True, check=False)
+
+    assert result.returncode == 0, result.stdout + result.stderr

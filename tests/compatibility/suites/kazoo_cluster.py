@@ -49,7 +49,7 @@ class Server:
         return [self.cluster.log_tail(self._member, lines=100)]
 
 
-class CoordCluster(common.ZookeeperCluster):  # type: ignore[misc]
+class CoordCluster(common.ZookeeperCluster):
     """Starts new servers on new ports each time."""
 
     def __init__(

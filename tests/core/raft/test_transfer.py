@@ -170,7 +170,7 @@ def silent_disk(peers_take: float) -> Raft:
         raft.advance_time(raft.next_deadline())
         acked = max(index for at, index in ends if at + peers_take <= raft.now)
         for peer in (TWO, THREE):
-            raft.step(peer, AppendReply(Term(1), raft.role.round, acked), raft.now)  # type: ignore[union-attr]
+            raft.step(peer, AppendReply(Term(1), raft.role.round, acked), raft.now)
     return raft
 
 

@@ -118,7 +118,7 @@ def leading_from_snapshot() -> Raft:
     raft = leading()
     raft.snapshot_saved(LogId(Index(7), Term(2)))
     raft.compact(Index(4))
-    raft.role.on_compacted(raft)  # type: ignore[union-attr]
+    raft.role.on_compacted(raft)
     raft.transfer_leadership(0.0, MemberId(2))
     return raft
 

@@ -65,7 +65,7 @@ class Twins:
         heard = []
         for machine in self.machines:
             outcomes: list[tuple[int, str]] = []
-            machine.apply(run, ORIGIN, lambda zxid, outcome, into=outcomes: into.append((zxid, shown(outcome))))  # type: ignore[misc]
+            machine.apply(run, ORIGIN, lambda zxid, outcome, into=outcomes: into.append((zxid, shown(outcome))))
             heard.append(outcomes)
         assert heard[0] == heard[1]
         return heard[0]

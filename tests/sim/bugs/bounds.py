@@ -40,7 +40,7 @@ def entries_are_also_stored_as_values(patch: pytest.MonkeyPatch) -> None:
     def with_copies(self: Log, *arguments: float) -> dict[bytes, bytes] | None:
         copies = {b"x%d-%d" % (batch.first, copy): batch.data for batch in self.batches[-1:] for copy in range(8)}
         self.keep(copies, is_urgent=False)
-        return take_values(self, *arguments)  # type: ignore[arg-type]
+        return take_values(self, *arguments)
 
     patch.setattr(Log, "take_values", with_copies)
 

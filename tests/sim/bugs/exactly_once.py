@@ -107,7 +107,7 @@ def recalled_outcome_has_the_wrong_zxid(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.INTERRUPTIONS, SAME)
 def results_of_a_multi_are_not_remembered(patch: pytest.MonkeyPatch) -> None:
     """A recalled multi has no results, so its client does not know whether it has failed."""
-    body_of = machine.body_of  # type: ignore[attr-defined]
+    body_of = machine.body_of
     patch.setattr(machine, "body_of", lambda outcome: b"" if "Multi" in type(outcome).__name__ else body_of(outcome))
 
 

@@ -54,7 +54,7 @@ def new_directory_forgets_its_cluster(patch: pytest.MonkeyPatch) -> None:
 
     def begin(machine: Machine, *rest: object, is_final: bool) -> object:
         before = machine.cluster
-        restored = restore_cluster(machine, *rest, is_final=is_final)  # type: ignore[arg-type]
+        restored = restore_cluster(machine, *rest, is_final=is_final)
         machine.cluster = before
         return restored
 

@@ -76,7 +76,7 @@ def history_ignores_acls(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.CHANGES_IN_FILES, "the past is as it was", "a watch misses no event", is_slow=True)
 def file_lacks_its_last_change(patch: pytest.MonkeyPatch) -> None:
     """A segment is stored without its last change."""
-    encode = archive.encode_segment  # type: ignore[attr-defined]
+    encode = archive.encode_segment
 
     def encode_less(segment: HistorySegment) -> Any:
         return encode(replace(segment, zxids=segment.zxids[:-1], paths=segment.paths[:-1]))

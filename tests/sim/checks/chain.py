@@ -169,8 +169,8 @@ class ChainChecks:
             if chain._relay._paused_until != paused_until:
                 trace.mark("relay failed")
 
-        chain._on_outcome = observed_outcome  # type: ignore[method-assign]
-        chain._relay.tick = observed_tick  # type: ignore[method-assign]
+        chain._on_outcome = observed_outcome
+        chain._relay.tick = observed_tick
 
     def on_new_state(self, machine: Machine, trace: Trace) -> None:
         if self._holders != machine.chain.leases.keys():

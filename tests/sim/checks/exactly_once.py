@@ -90,7 +90,7 @@ class ExactlyOnce:
             self._breaks.on_step(Step.APPLIED, session.id, number, member)
             return outcome
 
-        machine._apply_numbered = observed  # type: ignore[method-assign]
+        machine._apply_numbered = observed
 
     def _on_applied(self, session_id: int, number: int, applied: _Applied) -> None:
         if number < (last := self._last.get(session_id, 0)):
@@ -122,8 +122,8 @@ class ExactlyOnce:
                     host.scheduler.fail(Violation(KNOWN, what))
                 raise
 
-        session._numbers.assign = observed_assign  # type: ignore[method-assign]
-        session._write = observed_write  # type: ignore[method-assign]
+        session._numbers.assign = observed_assign
+        session._write = observed_write
 
     def check_outcomes(self) -> None:
         """Check the writes that have got their outcomes since the last call."""

@@ -62,8 +62,8 @@ class Merges:
                 self.on_merged(delta, merging.additions)
             return outcome
 
-        exchange.tick = observed_tick  # type: ignore[method-assign]
-        merging.merge = observed_merge  # type: ignore[method-assign]
+        exchange.tick = observed_tick
+        merging.merge = observed_merge
 
     def on_message(self, sender: MemberId, message: Deltas) -> None:
         for id_, _ in message.positions:

@@ -322,7 +322,7 @@ def _decode_result(call: SimulatedRequest) -> Record | None:
 
 
 def _path(record: Record) -> str:
-    path: str = record.path  # type: ignore[attr-defined]
+    path: str = record.path
     return path
 
 

@@ -147,7 +147,7 @@ class _Writer:
             elif subtree == "set" and call.error in (Code.OK, Code.NODE_EXISTS):
                 if call.error == Code.NODE_EXISTS and not call.is_repeated:
                     raise Violation("a new element does not exist", f"{checker.who}: {record!r}")
-                world.elements.add(record.path)  # type: ignore[union-attr]
+                world.elements.add(record.path)
             elif opcode == OpCode.CLAIM and call.is_ok and not call.is_recalled:
                 claim = ClaimResponse.decode(call.answer)
                 if claim.is_watched:
@@ -314,7 +314,7 @@ def _acquire_lease(lock: str) -> Write:
 
 
 def _multi(*operations: Operation | Write) -> Write:
-    return OpCode.MULTI, encode_multi_request(operations)  # type: ignore[arg-type]
+    return OpCode.MULTI, encode_multi_request(operations)
 
 
 def _ensure_path(path: str) -> Operation:

@@ -108,7 +108,7 @@ class CheckedSession:
             observer=self,
         )
         world.cluster.invariants.exactly_once.observe_session(self.session, host)
-        self.session.watches.rearm = self._rearm  # type: ignore[method-assign]
+        self.session.watches.rearm = self._rearm
         self.numbers_writes = numbers_writes
         self.number = host.number
         self.checker = SessionChecker(self.who)
@@ -189,7 +189,7 @@ class CheckedSession:
 
     def _check(self, connection: Connection, event: ConnectionEvent) -> None:
         if isinstance(event, Connected) and not self.numbers_writes:
-            connection.number_writes = lambda numbers, connection: None  # type: ignore[method-assign]
+            connection.number_writes = lambda numbers, connection: None
         match event:
             case Request():
                 if event.zxid:  # 0 if the pong has passed replies that wait for the chain

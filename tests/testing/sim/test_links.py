@@ -160,8 +160,8 @@ def test_frames_of_stopped_member_arrive_before_peer_lost() -> None:
     network = Network(NetworkProfile(delay=0.01, slowest=0.01))
     order: list[str] = []
     recorder = network.members[TWO]
-    recorder.on_frame = lambda sender, frame: order.append("frame")  # type: ignore[method-assign]
-    recorder.on_peer_lost = lambda member: order.append("lost")  # type: ignore[method-assign]
+    recorder.on_frame = lambda sender, frame: order.append("frame")
+    recorder.on_peer_lost = lambda member: order.append("lost")
 
     network.send(3)
     network.links.unplug(ONE)
