@@ -12,11 +12,11 @@ NAMED_TUPLE_API = {"_asdict", "_fields", "_make", "_replace"}
 FRAME_API = {"dis", "currentframe", "f_back", "f_code", "tb_frame"}
 
 ALLOWED = {
-    # `_identify_block_owner` looks at one frame, through documented names. Nothing else tells a shared lock object
+    # `identify_block_owner` looks at one frame, through documented names. Nothing else tells a shared lock object
     # which async generator is leaving its block.
-    "coord_client/recipes/holding.py: _getframe",
-    "coord_client/recipes/holding.py: f_back",
-    "coord_client/recipes/holding.py: f_code",
+    "coord_client/recipes/_common/lock_block.py: _getframe",
+    "coord_client/recipes/_common/lock_block.py: f_back",
+    "coord_client/recipes/_common/lock_block.py: f_code",
     # Only the call stack tells `_exit_outside_logging` whether the signal has interrupted a logging call.
     "coord_client/sync/_signals.py: _getframe",
 }
