@@ -57,6 +57,7 @@ def test_client_uses_no_private_name_of_another_library_and_no_call_stack() -> N
     found = {
         f"{module}: {name}"
         for module, tree in trees.items()
+        if module.stem != "asyncio_internals"  # the one module for such names, with tests of its own
         for name in set(used_names(tree)) - set(defined_names(tree)) - own_names - NAMED_TUPLE_API
         if name in FRAME_API or (name.startswith("_") and not name.endswith("__"))
     }

@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from types import ModuleType
 from typing import Final, Protocol, Self, TypeVar
 
 import anyio
 
+from coord_client._runtime.asyncio_internals import find_waiters
 from coord_client._runtime.streams import Stream
 from coord_client._runtime.timeouts import RequireAnswer
 
@@ -70,6 +71,12 @@ def current_task() -> object:
     if (trio := running_trio()) is not None:
         return trio.lowlevel.current_task()
     return asyncio.current_task()
+
+
+def find_waiting_tasks() -> Sequence[object]:
+    """Return the tasks that wait for the result of the running task, the nearest first. trio has no such tasks."""
+    task = current_task()
+    return find_waiters(task) if isinstance(task, asyncio.Task) else ()
 
 
 def is_cancelled_by_asyncio() -> bool:

@@ -1,0 +1,167 @@
+"""What asyncio and anyio know about tasks and threads, but offer no public way to ask.
+
+This is the only module that uses their private names. If a release changes one, the answer is "nothing found", and
+`tests/client/runtime/test_asyncio_internals.py` fails on that release. Nothing here changes an object of asyncio.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import gc
+import sys
+from collections.abc import Callable, Iterator
+from contextvars import Context
+from functools import partial
+from inspect import CO_ASYNC_GENERATOR
+from types import AsyncGeneratorType, CoroutineType, FrameType, FunctionType
+from typing import Any, TypeAlias
+
+Future: TypeAlias = "asyncio.Future[Any]"
+Task: TypeAlias = "asyncio.Task[Any]"
+Job: TypeAlias = "concurrent.futures.Future[Any]"
+
+
+# Who waits for a future.
+
+
+def find_waiters(task: Task) -> list[Task]:
+    """Return the task that waits for `task`, then the task that waits for that one, and so on.
+
+    A task may wait with `await`, or through `wait_for`, `wait`, `gather` and `shield`.
+    """
+    chain = [task]
+    while (waiter := _find_waiter(chain[-1])) is not None and waiter not in chain:
+        chain.append(waiter)
+    return chain[1:]
+
+
+def _find_waiter(future: Future) -> Task | None:
+    for callback in _get_callbacks(future):
+        owner = getattr(callback, "__self__", None)
+        if isinstance(owner, asyncio.Task):
+            return owner
+    return next(filter(None, map(_find_waiter, _find_relays(future))), None)
+
+
+def is_abandoned_by_gather(future: Future) -> bool:
+    """Return whether a `gather` of this unfinished future has already raised an error, or was itself abandoned."""
+    return any(relay.done() or is_abandoned_by_gather(relay) for relay in _find_relays(future, "gather"))
+
+
+def find_shield(future: Future) -> Future | None:
+    """Return the result of `asyncio.shield(future)`. It can be found only until it is cancelled."""
+    return next(_find_relays(future, "shield"), None)
+
+
+def _find_relays(future: Future, function_name: str = "") -> Iterator[Future]:
+    """Yield the futures to which functions of `asyncio.tasks` are going to report the end of `future`."""
+    for value in _find_captured(future, "asyncio.tasks", function_name):
+        if isinstance(value, asyncio.Future) and not isinstance(value, asyncio.Task) and value is not future:
+            yield value
+
+
+def _find_captured(future: Future, module: str, function_name: str) -> Iterator[object]:
+    """Yield the variables of the callbacks that a function of asyncio has added to `future`."""
+    for callback in _get_callbacks(future):
+        function, arguments = (callback.func, callback.args) if isinstance(callback, partial) else (callback, ())
+        is_match = isinstance(function, FunctionType) and function.__module__ == module
+        if is_match and function.__qualname__.startswith(function_name):
+            yield from arguments
+            yield from gc.get_referents(*function.__closure__ or ())
+
+
+def _get_callbacks(future: Future) -> list[Callable[..., object]]:
+    return [callback for callback, _ in getattr(future, "_callbacks", None) or ()]
+
+
+# Task groups.
+
+
+def find_task_group(task: Future) -> asyncio.TaskGroup | None:
+    """Return the group of an unfinished task."""
+    owners = (getattr(callback, "__self__", None) for callback in _get_callbacks(task))
+    return next((owner for owner in owners if isinstance(owner, asyncio.TaskGroup)), None)
+
+
+def find_task_left_cancelling(group: asyncio.TaskGroup, ended: Future) -> Task | None:
+    """Return the task whose `cancelling()` the group will raise for good when it learns that `ended` has ended.
+
+    Before Python 3.13, a group that is already in its exit cancels its parent for a failed task, and never withdraws
+    that request (CPython's gh-116720).
+    """
+    if sys.version_info >= (3, 13) or ended.cancelled() or ended.exception() is None:
+        return None
+    state = vars(group)
+    is_first_failure = not state["_aborting"] and not state["_parent_cancel_requested"]
+    return state["_parent_task"] if state["_exiting"] and is_first_failure else None
+
+
+# Threads.
+
+
+def find_job(future: Future) -> Job | None:
+    """Return the executor's own future behind an unfinished result of `run_in_executor`. Only it ends with the call."""
+    values = _find_captured(future, "asyncio.futures", "_chain_future")
+    return next((value for value in values if isinstance(value, concurrent.futures.Future)), None)
+
+
+def find_abandoned_anyio_calls() -> list[tuple[Context, object]]:
+    """Return the context and the function of each call to `anyio.to_thread` that runs on without its caller."""
+    backend = sys.modules.get("anyio._backends._asyncio")
+    try:
+        workers = [worker for worker in vars(backend)["_threadpool_workers"].get(()) if worker.queue.unfinished_tasks]
+    except (TypeError, KeyError, AttributeError):
+        return []
+    if not workers:
+        return []
+
+    calls = []
+    frames = sys._current_frames()
+    for worker in workers:
+        for frame in _walk_outwards(frames.get(worker.ident)):
+            if frame.f_code is type(worker).run.__code__:
+                match frame.f_locals:
+                    case {"context": Context() as context, "func": function, "future": asyncio.Future() as future}:
+                        if future.cancelled():
+                            calls.append((context, function))
+    return calls
+
+
+# Async generators.
+
+
+def find_outermost_generator() -> FrameType | None:
+    """Return the frame of the outermost async generator around the running code."""
+    outermost = None
+    for frame in _walk_outwards(sys._getframe(1)):
+        if frame.f_code.co_flags & CO_ASYNC_GENERATOR:
+            outermost = frame
+    return outermost
+
+
+def find_running_generators() -> dict[FrameType, Task]:
+    """Return the frames of the async generators in which tasks are waiting, with these tasks. This reads all tasks."""
+    found = {}
+    for task in asyncio.all_tasks():
+        awaited: object = task.get_coro()
+        while awaited is not None:
+            if isinstance(awaited, CoroutineType):
+                awaited = awaited.cr_await
+            elif isinstance(awaited, AsyncGeneratorType):
+                if awaited.ag_frame is not None:
+                    found[awaited.ag_frame] = task
+                awaited = awaited.ag_await
+            else:  # the result of `anext` has no attribute for its generator
+                awaited = next(filter(_is_step_or_generator, gc.get_referents(awaited)), None)
+    return found
+
+
+def _is_step_or_generator(value: object) -> bool:
+    return type(value).__name__ in ("async_generator", "async_generator_asend")
+
+
+def _walk_outwards(frame: FrameType | None) -> Iterator[FrameType]:
+    while frame is not None:
+        yield frame
+        frame = frame.f_back
