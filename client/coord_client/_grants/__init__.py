@@ -9,7 +9,7 @@ Two things end the work under a grant:
 A grant has *ended* when it is either *lost* or *released* by its holder. The public `Grant.lost` is set in both cases,
 because the work must not continue in either; `loss_reason` is set only by a loss. *Freeing* a lock is a separate
 step, which deletes its znode and admits the next waiter. A release frees the lock at once, but a lost lock is freed
-only after the cleanup.
+only after the cleanup. A lock whose block has left work behind *lingers*: it is freed when that work has ended.
 
 *Cleanup* is what the work does after its cancellation, such as a rollback. It gets `CLEANUP_AFTER_STOP` (5 s) in a
 graceful shutdown, and about `CLEANUP_AFTER_LOSS` (1 s) after a loss.
@@ -23,6 +23,9 @@ The modules:
     life_cycle     decides the phase of a grant, and explains the grant's times
     messages       the errors and log messages about the end of a grant
     cancellation   cancels work on asyncio, where code can swallow a cancellation
+    heirs          finds the task that runs a block on asyncio, after the task that has entered it has ended
+    work           the index of the tasks and thread calls that a block has started on asyncio
+    leftovers      keeps the next holder out until the work that outlives a grant has ended
     blocks         the `with` block of a grant, and the refusal of its writes after a loss
     registry       all grants of one client
     shutdown       the graceful shutdown of a client

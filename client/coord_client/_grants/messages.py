@@ -103,7 +103,12 @@ def report_overdue(grant: GrantState) -> None:
 
 def list_grants(grants: Sequence[GrantState]) -> str:
     """Return the names of the first few grants, for a warning."""
-    names = ", ".join(repr(grant) for grant in grants[:MAX_LISTED])
-    if len(grants) > MAX_LISTED:
-        names += f" and {len(grants) - MAX_LISTED} more"
-    return names
+    return list_names([grant.subject for grant in grants])
+
+
+def list_names(names: Sequence[str]) -> str:
+    """Return the first few names, and the number of the others."""
+    text = ", ".join(names[:MAX_LISTED])
+    if len(names) > MAX_LISTED:
+        text += f" and {len(names) - MAX_LISTED} more"
+    return text

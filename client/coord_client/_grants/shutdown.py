@@ -13,6 +13,7 @@ The shutdown cancels no `with` block by itself, because the code after that bloc
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections.abc import Sequence
 from dataclasses import dataclass
 from math import inf
@@ -92,6 +93,10 @@ class ClientShutdown:
         """Whether the client is closed as soon as its running work has ended."""
         self.is_finished = False
         """Whether the client is about to be closed, so that no runner may begin, and no block is waited for."""
+        self.is_aborted = False
+        """Whether the close must not wait for work that ignores the end of its grant, as after a second Ctrl-C."""
+        self.closing_thread: threading.Thread | None = None
+        """The thread that closes a client of `coord_client.sync`."""
         self.top_task: asyncio.Task[None] | None = None
         """The client's top-level task; None on trio."""
 
@@ -159,6 +164,7 @@ class ClientShutdown:
 
         This handles a second Ctrl-C in a program that does not use `stop_on_signals`.
         """
+        self.is_aborted = True
         if not any(runner.is_stopping for runner in self.runners):
             return
         for runner in self.runners:

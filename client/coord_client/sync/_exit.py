@@ -46,6 +46,7 @@ async def close_scopes(portal: Portal) -> None:
         if scope.shutdown is not None:
             # Ctrl-C may have cut `finish_work` short. No block can succeed now, so the close must not wait for one.
             scope.shutdown.is_finished = True
+            scope.shutdown.is_aborted = True  # the remaining threads are daemons, and end with the process
         scope.left.set()
     with anyio.move_on_after(STOP_TIMEOUT):
         for scope in clients:

@@ -195,7 +195,7 @@ async def test_loop_goes_on_until_the_application_ends_it(
         await asyncio.sleep(1)
 
         await application.end_call(ending)
-        await asyncio.sleep(10)
+        await asyncio.sleep(40)
 
         outcome = application.describe_outcome()
         application.task.cancel()
@@ -207,4 +207,5 @@ async def test_loop_goes_on_until_the_application_ends_it(
         assert outcome == "cancelled"
     else:
         assert outcome == OUTCOMES[ending]
-    assert bool(errors) == has_work_failed
+    has_endless_leftover = idiom is in_shield
+    assert bool(errors) == (has_work_failed or has_endless_leftover)

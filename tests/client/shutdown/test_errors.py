@@ -20,7 +20,7 @@ import pytest
 
 from coord_client import Client, ConnectionLost, Grant, Item, Partition, stop_on_signals, sync
 from coord_client._signals import ERROR_TIME
-from tests.client.backends import on_asyncio, on_both_backends
+from tests.client.backends import on_both_backends
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of
 from tests.waiting import WAIT_TIMEOUT
@@ -300,16 +300,18 @@ async def test_exit_code_of_a_partition_is_raised_after_the_other_partitions_hav
     assert saved == [1]
 
 
-@on_asyncio
-async def test_stop_by_release_replaces_the_error_of_inner_work_on_asyncio() -> None:
-    """This is a documented limit."""
+@pytest.mark.parametrize("inner", ["job", "election"])
+@on_both_backends
+async def test_stop_by_release_keeps_the_error_of_inner_work(inner: str) -> None:
     async with client_of(InlineServer()) as client:
         await client.queue("/jobs").put(b"")
+        block = client.queue("/jobs").take() if inner == "job" else client.election("/leader", grace_period=5)
 
-        async with client.lock("/consumer", grace_period=0) as held, client.queue("/jobs").take() as item:
-            held.release()
-            await item.wait_for_stop()
-            raise Failed
+        with pytest.raises(Failed):  # noqa: PT012
+            async with client.lock("/consumer", grace_period=0) as held, block as grant:
+                held.release()
+                await grant.wait_for_stop()
+                raise Failed
 
 
 @pytest.mark.parametrize("moment", ["waiting", "cut off", "complete"])

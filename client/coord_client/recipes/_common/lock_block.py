@@ -5,7 +5,6 @@ from __future__ import annotations
 import sys
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
-from functools import partial
 from inspect import CO_ASYNC_GENERATOR
 from typing import TYPE_CHECKING
 
@@ -45,7 +44,7 @@ async def _hold(locks: tuple[Held, ...]) -> AsyncIterator[None]:
         # The blocks have swallowed the cancellation after a loss, so raise `LockLost` in its place.
         for held in locks:
             held._client.session.require_own_loop()
-            held.check()
+            held._grant.check()
 
         # They have also swallowed the cancellation after `Held.release`, which must not look like a success.
         for held in locks:
@@ -58,11 +57,7 @@ async def _hold(locks: tuple[Held, ...]) -> AsyncIterator[None]:
 
 async def _release_together(locks: tuple[Held, ...]) -> None:
     """Release the locks of one block concurrently, so that their deletions share a commit."""
-    deletions = []
-    for held in locks:
-        if held._release_locally():
-            deletions.append(partial(held._contender.delete_znode, held._choose_deletion()))
-
+    deletions = [delete for held in locks if (delete := held._release_after_block()) is not None]
     if len(deletions) == 1:
         await deletions[0]()
     elif deletions:

@@ -1,0 +1,269 @@
+"""The index of the work that a block has started on asyncio: its tasks, and its calls in the loop's threads.
+
+On trio, no task outlives its nursery, and a cancellation waits for its thread. On asyncio, both can run on after their
+block. Each such *step* is of one of two kinds:
+
+    leftover     The block was waiting for it, and has given up: it was cancelled, or `gather` has raised the error of
+                 another step, or a cancellation has ended the block in the `shield` around it. The grant waits for it.
+    background   Any other step, and all that such a step starts. It outlives the block on purpose, and is left alone.
+
+The index learns of a step through `create_task` and `run_in_executor`, which it wraps on the loop object. A task
+factory would see no threads, and the application may replace it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from contextvars import Context
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final
+
+from coord_client._runtime.asyncio_internals import (
+    Future,
+    Job,
+    Task,
+    find_abandoned_anyio_calls,
+    find_job,
+    find_shield,
+    find_task_group,
+    find_task_left_cancelling,
+    is_abandoned_by_gather,
+)
+
+FindIndexes = Callable[[Context | None], Sequence["WorkIndex"]]
+"""Returns the indexes of the blocks in which code with these context variables has begun; None for the running code."""
+
+_LOOK_UPS: Final = ("getaddrinfo", "getnameinfo", "_getaddrinfo_debug")
+"""Functions that asyncio itself runs in threads. They change nothing, and hang while a name server is down."""
+
+
+@dataclass(slots=True, eq=False)
+class _Step:
+    """A task, or a call in an executor."""
+
+    starter: _Step | None
+    """The task that has started this step; None for the block's own task."""
+    function: object = None
+    job: Job | None = None
+    """The call in the executor. It goes on if asyncio's future is cancelled."""
+    shield: Future | None = None
+    group: asyncio.TaskGroup | None = None
+    has_ended: bool = False
+    stale_cancellations: int = 0
+    """The part of `Task.cancelling()` that failed task groups have left behind."""
+    cancellations_before_block: int = 0
+    """`Task.cancelling()` at the time when the grant cancelled the block."""
+
+
+class WorkIndex:
+    """The unfinished steps of one block; see the module's docstring."""
+
+    def __init__(self, find_indexes: FindIndexes) -> None:
+        self.loop = asyncio.get_running_loop()
+        self.cancels_new_tasks = False
+        """Whether the block ignores its cancellations. Nothing else stops a loop around `wait_for(queue.get(), …)` on
+        Python 3.11 while the queue has items: `get` ends first, so `wait_for` drops each cancellation of its caller."""
+        self.had_leftovers = False
+        """Whether the block had leftovers at its end."""
+        self.takes_steps = True
+        """Whether the block is open, or has left work behind. Copies of its context may live on long after that."""
+        self._find_indexes = find_indexes
+        self._steps: dict[Future, _Step] = {}
+        """The steps in the order of their starts. An executor's thread removes its own step."""
+        self._is_open = True
+        self._has_ended_early = False
+        if not hasattr(self.loop, "coord_hooks"):
+            _Hooks(self.loop, find_indexes)
+
+    def close(self, *, is_early: bool) -> None:
+        """Record the end of the block, in the task that leaves it."""
+        self._is_open = False
+        self._has_ended_early = is_early
+        if self._steps:
+            self._steps.pop(asyncio.current_task(), None)  # type: ignore[arg-type]
+        self.had_leftovers = bool(self.describe_leftovers())
+        self.takes_steps = self.had_leftovers
+
+    # For the grant.
+
+    def describe_leftovers(self) -> list[str]:
+        """Return the names of the leftovers that are still running."""
+        names = [_describe(future, step) for future, step in self._find_leftovers()]
+        for context, function in find_abandoned_anyio_calls():
+            if self in self._find_indexes(context):
+                names.append(_describe_call(function))
+        return names
+
+    def find_tasks(self) -> list[Task]:
+        """Return the running tasks, also those in the background."""
+        return [future for future in list(self._steps) if isinstance(future, asyncio.Task) and not future.done()]
+
+    def cancel_abandoned(self, *, spares_cleanup: bool) -> bool:
+        """Cancel the leftovers that `gather` has abandoned. Return whether there were any."""
+        abandoned = [(future, step) for future, step in self._find_leftovers() if is_abandoned_by_gather(future)]
+        for future, step in abandoned:
+            if not (spares_cleanup and _is_cancelled(future, step)):
+                future.cancel()
+        return bool(abandoned)
+
+    def record_cancellation(self) -> None:
+        """Call this just before the block's first cancellation, for `find_cancelled_with_block`."""
+        for task in self.find_tasks():
+            self._steps[task].cancellations_before_block = task.cancelling()
+
+    def find_cancelled_with_block(self) -> set[Task]:
+        """Return the leftover tasks that the block's cancellation has reached."""
+        return {
+            task
+            for task, step in self._find_leftovers()
+            if isinstance(task, asyncio.Task) and _is_cancelled_with_block(task, step)
+        }
+
+    def _find_leftovers(self) -> list[tuple[Future, _Step]]:
+        """Return the running leftovers. After the end of the block, also forget the background work."""
+        leftovers = []
+        is_background: dict[_Step, bool] = {}  # for each running step
+        for future, step in list(self._steps.items()):
+            if (step.job or future).done():
+                continue
+            starter = step.starter
+            while starter is not None and starter not in is_background:
+                starter = starter.starter
+
+            # A step of a running leftover is neither of the two kinds until that leftover gives it up, or ends.
+            is_given_up = self._is_given_up(future, step)
+            is_background[step] = not is_given_up if starter is None else is_background[starter]
+            if is_background[step]:
+                if not self._is_open:
+                    self._steps.pop(future, None)
+            elif is_given_up:
+                leftovers.append((future, step))
+        return leftovers
+
+    def _is_given_up(self, future: Future, step: _Step) -> bool:
+        if _is_cancelled(future, step):
+            return True
+        shield = step.shield
+        if shield is not None and (self._has_ended_early if shield.cancelled() else is_abandoned_by_gather(shield)):
+            return True
+        return is_abandoned_by_gather(future)
+
+    # For the hooks.
+
+    def add_task(self, task: Task) -> None:
+        """Record a task that the running code has just started."""
+        if task.done() or self._add(task) is None:
+            return
+        task.add_done_callback(self._on_task_done)
+        if self.cancels_new_tasks:
+            starter = asyncio.current_task(self.loop)
+            if self._is_open or (starter is not None and _is_cancelled_with_block(starter, self._steps[starter])):
+                task.cancel()
+
+    def add_call(self, future: Future, job: Job, function: object) -> None:
+        """Record a call that the running code has just passed to an executor."""
+        step = self._add(future)
+        if step is not None:
+            step.job = job
+            step.function = function
+            job.add_done_callback(lambda _: self._steps.pop(future, None))
+
+    def _add(self, future: Future) -> _Step | None:
+        starter = self._steps.get(asyncio.current_task(self.loop))  # type: ignore[arg-type]
+        if starter is None and not self._is_open:
+            return None  # background work, or unrelated code with a copy of the block's context
+
+        # Keep the chain short, because each task of a long block may start its successor.
+        while starter is not None and starter.starter is not None and starter.starter.has_ended:
+            starter.starter = starter.starter.starter
+        step = self._steps[future] = _Step(starter)
+        return step
+
+    def inspect(self, future: Future) -> None:
+        """Record how the starter of a step waits for it. asyncio removes these traces when they begin to matter."""
+        step = self._steps.get(future)
+        if step is not None:
+            step.shield = find_shield(future)
+            step.group = find_task_group(future)
+
+    def _on_task_done(self, task: Future) -> None:
+        step = self._steps.pop(task, None)
+        if step is None:
+            return
+        if step.group is not None:
+            parent = find_task_left_cancelling(step.group, task)
+            if parent in self._steps:
+                self._steps[parent].stale_cancellations += 1
+        step.has_ended = True
+        step.shield = step.group = None  # a step that it has started must not keep its result alive
+
+
+def _is_cancelled(future: Future, step: _Step) -> bool:
+    return future.cancelling() > step.stale_cancellations if isinstance(future, asyncio.Task) else future.cancelled()
+
+
+def _is_cancelled_with_block(task: Task, step: _Step) -> bool:
+    return task.cancelling() > max(step.cancellations_before_block, step.stale_cancellations)
+
+
+def _describe(future: Future, step: _Step) -> str:
+    if isinstance(future, asyncio.Task):
+        return f"the task {getattr(future.get_coro(), '__qualname__', future.get_name())}"
+    return _describe_call(step.function)
+
+
+def _describe_call(function: object) -> str:
+    while isinstance(function, partial):
+        is_from_to_thread = isinstance(getattr(function.func, "__self__", None), Context) and function.args
+        function = function.args[0] if is_from_to_thread else function.func
+    return f"the call to {getattr(function, '__qualname__', type(function).__qualname__)}"
+
+
+class _Hooks:
+    """Wrappers for two methods of one event loop. They stay for the life of the loop."""
+
+    def __init__(self, loop: Any, find_indexes: FindIndexes) -> None:
+        self._loop = loop
+        self._find_indexes = find_indexes
+        self._create_task = loop.create_task
+        self._run_in_executor = loop.run_in_executor
+        loop.create_task = self.create_task
+        loop.run_in_executor = self.run_in_executor
+        loop.coord_hooks = self
+
+    def create_task(self, *arguments: Any, **options: Any) -> Any:
+        indexes = self._find_indexes(options.get("context"))
+        if not indexes:
+            return self._create_task(*arguments, **options)
+
+        started = self._inspect_soon(indexes)
+        task = self._create_task(*arguments, **options)
+        started.append(task)
+        for index in indexes:
+            if index.loop is self._loop:
+                index.add_task(task)
+        return task
+
+    def run_in_executor(self, executor: Any, func: Any, *arguments: Any) -> Any:
+        future = self._run_in_executor(executor, func, *arguments)
+        indexes = self._find_indexes(None)
+        if indexes and getattr(func, "__name__", "") not in _LOOK_UPS and (job := find_job(future)) is not None:
+            self._inspect_soon(indexes).append(future)
+            for index in indexes:
+                if index.loop is self._loop:
+                    index.add_call(future, job, func)
+        return future
+
+    def _inspect_soon(self, indexes: Sequence[WorkIndex]) -> list[Future]:
+        """Return a list for a new step. It is inspected when its starter waits, and before a new task begins."""
+        started: list[Future] = []
+
+        def inspect() -> None:
+            for future in started:
+                for index in indexes:
+                    index.inspect(future)
+
+        self._loop.call_soon(inspect)
+        return started

@@ -1,0 +1,368 @@
+"""A grant keeps the next holder out until the work that its block has given up has ended."""
+
+import asyncio
+import gc
+import logging
+import threading
+import weakref
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+
+import anyio
+import pytest
+
+from coord_client import LockLost, WaitTimeout, connect, sync
+from tests.client.backends import on_asyncio, on_both_backends
+from tests.client.grants.kinds import GRANTS
+from tests.client.inline_server import InlineServer
+from tests.client.opening import client_of
+from tests.waiting import wait_until
+
+
+def errors_in(caplog):
+    return [record.getMessage() for record in caplog.records if record.levelno == logging.ERROR]
+
+
+async def fail():
+    await asyncio.sleep(0.5)
+    raise KeyError
+
+
+async def upload(seconds=7, cleanup=0):
+    try:
+        await asyncio.sleep(seconds)
+    finally:
+        await asyncio.sleep(cleanup)
+
+
+async def measure_wait(client, path="/lock"):
+    began = anyio.current_time()
+    async with client.lock(path):
+        return anyio.current_time() - began
+
+
+# Each of these raises after 0.5 s, and leaves work behind that ends at 7 s.
+
+
+async def failed_gather():
+    await asyncio.gather(upload(), fail())
+
+
+async def failed_outer_gather():
+    await asyncio.gather(asyncio.gather(upload(), upload(1)), fail())
+
+
+async def failed_gather_in_a_task():
+    await asyncio.create_task(failed_gather())
+
+
+async def failed_gather_of_a_shield():
+    await asyncio.gather(asyncio.shield(upload()), fail())
+
+
+async def timeout_in_gather():
+    async with asyncio.timeout(0.5):
+        await asyncio.gather(upload(600), upload(600, cleanup=6.5))
+
+
+async def timeout_in_shield():
+    async with asyncio.timeout(0.5):
+        await asyncio.shield(upload())
+
+
+async def cancelled_task():
+    task = asyncio.create_task(upload(600, cleanup=6.5))
+    try:
+        await fail()
+    finally:
+        task.cancel()
+
+
+async def leftover_of_a_leftover():
+    async def late():
+        await asyncio.sleep(3)
+        await asyncio.gather(upload(4), fail())
+
+    await asyncio.gather(late(), fail())
+
+
+@pytest.mark.parametrize(
+    "work",
+    [
+        failed_gather,
+        failed_outer_gather,
+        failed_gather_in_a_task,
+        failed_gather_of_a_shield,
+        timeout_in_gather,
+        timeout_in_shield,
+        cancelled_task,
+        leftover_of_a_leftover,
+    ],
+)
+@pytest.mark.parametrize("next_holder", ["rival", "same object"])
+@on_asyncio
+async def test_statement_ends_at_once_and_the_next_holder_waits(work, next_holder, caplog):
+    server = InlineServer()
+    async with client_of(server) as client, client_of(server) as rival:
+        lock = client.lock("/lock")
+        began = anyio.current_time()
+        with pytest.raises((KeyError, TimeoutError)):
+            async with lock as held:
+                await work()
+        assert anyio.current_time() - began == pytest.approx(0.5, abs=0.1)
+        assert held.lost
+
+        async with rival.lock("/lock") if next_holder == "rival" else lock:
+            assert anyio.current_time() - began == pytest.approx(7.1, abs=0.11)
+    assert not errors_in(caplog)
+
+
+@pytest.mark.parametrize("grant", GRANTS)
+@on_asyncio
+async def test_each_grant_outlives_its_leftovers_and_the_close_waits_for_that(grant):
+    server = InlineServer()
+    async with client_of(server) as client:
+        await client.queue("/queue").put(b"")
+        with suppress(KeyError):
+            async with grant(client) as held:
+                await failed_gather()
+        present = []
+        asyncio.get_running_loop().call_later(6, lambda: present.append(held.fence().path in server.znodes))
+
+    assert present == [True]
+    assert held.fence().path not in server.znodes
+
+
+@on_asyncio
+async def test_all_locks_of_one_block_outlive_its_leftovers():
+    async with client_of(InlineServer()) as client:
+        with suppress(KeyError):
+            async with client.lock_all("/a", "/b"):
+                await failed_gather()
+
+        waits = await asyncio.gather(measure_wait(client, "/a"), measure_wait(client, "/b"))
+        assert waits == pytest.approx([6.5, 6.5], abs=0.2)
+
+
+@on_asyncio
+async def test_failed_job_is_retried_after_its_leftovers_and_keeps_its_error():
+    async with client_of(InlineServer()) as client:
+        queue = client.queue("/queue")
+        await queue.put(b"")
+        began = anyio.current_time()
+        with suppress(KeyError):
+            async with queue.take():
+                await failed_gather()
+
+        async with queue.take() as item:
+            assert anyio.current_time() - began >= 7
+            assert (item.attempt, item.last_error) == (2, "KeyError")
+
+
+@on_asyncio
+async def test_lock_is_free_at_once_after_a_block_that_has_cancelled_its_heartbeat():
+    async with client_of(InlineServer()) as client:
+        async with client.lock("/lock"):
+            heartbeat = asyncio.create_task(upload(600))
+            await asyncio.sleep(1)
+            heartbeat.cancel()
+
+        assert await client.lock("/lock").holders() == []
+
+
+async def idle_service():
+    await asyncio.sleep(600)
+
+
+async def service_after_a_failed_group():
+    with suppress(ExceptionGroup):
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(fail())
+    await asyncio.sleep(600)
+
+
+async def service_after_a_group_that_fails_at_once():
+    async def fail_at_once():
+        raise KeyError
+
+    with suppress(ExceptionGroup):
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(fail_at_once())
+    await asyncio.sleep(600)
+
+
+async def service_with_leftovers():
+    for _ in range(600):
+        with suppress(KeyError):
+            await failed_gather()
+
+
+@pytest.mark.parametrize(
+    "service",
+    [idle_service, service_after_a_failed_group, service_after_a_group_that_fails_at_once, service_with_leftovers],
+)
+@pytest.mark.parametrize("end", ["error", "loss"])
+@on_asyncio
+async def test_background_work_is_neither_awaited_nor_cancelled(service, end, caplog):
+    server = InlineServer()
+    async with client_of(server) as client:
+        with suppress(KeyError, LockLost):
+            async with client.lock("/lock") as held:
+                task = asyncio.create_task(service())
+                await asyncio.sleep(1)
+                if end == "loss":
+                    server.remove(held.znode)
+                await fail()
+
+        assert await measure_wait(client) == pytest.approx(0, abs=0.01)
+        await asyncio.sleep(40)
+        assert not task.done()
+    assert not errors_in(caplog)
+
+
+@pytest.mark.parametrize(("max_hold", "bound"), [(None, 30.5), (3, 3), (600, 30.5)])
+@on_asyncio
+async def test_bound_cancels_only_what_gather_has_abandoned(max_hold, bound, caplog):
+    async def slow_cleanup():
+        await upload(600, cleanup=100)
+
+    async with client_of(InlineServer()) as client:
+        with suppress(KeyError):
+            async with client.lock("/lock", max_hold=max_hold):
+                abandoned, cancelled = asyncio.create_task(upload(600)), asyncio.create_task(slow_cleanup())
+                await asyncio.sleep(0)
+                cancelled.cancel()
+                await asyncio.gather(abandoned, fail())
+
+        assert bound - 1 < await measure_wait(client) < bound + 5.1
+        assert abandoned.cancelled()
+        assert (cancelled.done(), cancelled.cancelling()) == (False, 1)
+
+    [error] = errors_in(caplog)
+    assert "upload" in error
+    assert "slow_cleanup" in error
+
+
+@pytest.mark.parametrize("loss", ["deletion", "outage"])
+@on_asyncio
+async def test_loss_during_the_wait_stops_what_gather_has_abandoned(loss, caplog):
+    server = InlineServer()
+    async with client_of(server) as client:
+        with suppress(KeyError):
+            async with client.lock("/lock") as held:
+                abandoned = asyncio.create_task(upload(600))
+                await asyncio.gather(abandoned, fail())
+        if loss == "deletion":
+            server.remove(held.znode)
+        else:
+            server.is_silent = True
+
+        await asyncio.sleep(0.2 if loss == "deletion" else 9)
+        assert abandoned.cancelled()
+        server.heal()
+    assert len(errors_in(caplog)) == 1
+
+
+@on_asyncio
+async def test_long_block_keeps_no_finished_task_alive():
+    async def respawn(generations):
+        await asyncio.sleep(1)
+        if generations:
+            tasks.add(asyncio.create_task(respawn(generations - 1)))
+
+    tasks = weakref.WeakSet()
+    async with client_of(InlineServer()) as client, client.lock("/lock"):
+        await respawn(100)
+        await asyncio.sleep(50)
+        gc.collect()
+
+        assert len(tasks) <= 2
+
+
+@on_both_backends
+async def test_close_waits_for_the_cleanup_of_another_task():
+    async def hold():
+        with suppress(LockLost):
+            async with client.lock("/lock") as held:
+                try:
+                    await anyio.sleep(600)
+                finally:
+                    with anyio.CancelScope(shield=True):
+                        await anyio.sleep(0.5)
+                    present.append(held.znode in server.znodes)
+
+    present = []
+    server = InlineServer()
+    async with anyio.create_task_group() as tasks, client_of(server) as client:
+        tasks.start_soon(hold)
+        await anyio.sleep(1)
+
+    assert present == [True]
+
+
+# Threads need a real clock.
+
+IN_THREAD = {
+    "to_thread": asyncio.to_thread,
+    "anyio": anyio.to_thread.run_sync,
+    "wait_for": lambda step: asyncio.wait_for(asyncio.to_thread(step), 600),
+    "shield": lambda step: asyncio.shield(asyncio.to_thread(step)),
+    "executor": lambda step: asyncio.get_running_loop().run_in_executor(ThreadPoolExecutor(1), step),
+}
+
+
+@pytest.mark.e2e
+@pytest.mark.parametrize("way", IN_THREAD)
+def test_lock_outlives_a_step_in_a_thread(way, coord_address):
+    may_end = threading.Event()
+
+    async def main():
+        loop = asyncio.get_running_loop()
+
+        def step():
+            loop.call_soon_threadsafe(limit.reschedule, 0)
+            may_end.wait(60)
+
+        async with connect(coord_address) as client:
+            with pytest.raises(TimeoutError):
+                async with client.lock("/lock"), asyncio.timeout(None) as limit:
+                    await IN_THREAD[way](step)
+
+            with pytest.raises(WaitTimeout):
+                await client.lock("/lock").acquire(timeout=0.1)
+            may_end.set()
+            async with client.lock("/lock", timeout=20):
+                pass
+
+    try:
+        asyncio.run(main())
+    finally:
+        may_end.set()
+
+
+@pytest.mark.e2e
+@pytest.mark.parametrize("is_daemon", [False, True])
+def test_close_frees_a_lock_only_after_the_step_of_its_thread(is_daemon, coord_address):
+    began = threading.Event()
+    outcomes = []
+
+    def deposit():
+        try:
+            with client.lock("/lock") as held:
+                began.set()
+                wait_until(lambda: held.lost)
+                holders = rival_pool.submit(rival.lock("/lock").holders).result()
+                outcomes.append(len(holders))
+        except LockLost:
+            outcomes.append("lost")
+
+    with sync.connect(coord_address) as rival, ThreadPoolExecutor(1) as rival_pool:
+        rival_pool.submit(int).result()  # its thread begins outside the block
+        with sync.connect(coord_address) as client:
+            thread = threading.Thread(target=deposit, daemon=is_daemon)
+            thread.start()
+            assert began.wait(30)
+        thread.join()
+
+        assert outcomes == [1, "lost"]
+        assert rival.lock("/lock").holders() == []
