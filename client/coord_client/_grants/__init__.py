@@ -31,5 +31,6 @@ The modules:
     shutdown       the graceful shutdown of a client
     admission      keeps new work from beginning during a graceful shutdown
     runner         calls the function of `run` and `running`, under one grant after another
+    own_task       gives each such call a task of its own on asyncio
     slow_stops     logs the functions that delay a graceful shutdown
 """

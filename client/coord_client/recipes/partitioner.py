@@ -44,7 +44,8 @@ from anyio.abc import TaskGroup
 
 from coord_client._checks import Check
 from coord_client._grants.grant import GrantKind, require_grace_period
-from coord_client._grants.runner import Runner, current_runner, keep_running, require_async, takes_work
+from coord_client._grants.own_task import call_in_own_task
+from coord_client._grants.runner import Runner, keep_running, require_async, takes_work
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Create, Op, Set
 from coord_client._runtime.concurrency import for_each
@@ -196,15 +197,8 @@ class Partitioner(Generic[Id]):
     async def _own_partition(self, work: Callable[[Partition[Id]], Awaitable[object]], partition: Id) -> None:
         """Run `work` under the partition's lock, until this call is cancelled."""
 
-        async def call_work(owned: Partition[Id]) -> None:
-            try:
-                await work(owned)
-            finally:
-                if not owned.should_stop():  # `keep_running` must still see the grant's own cancellation
-                    current_runner.get().withdraw_cancellations()
-
         async def work_and_keep(owned: Partition[Id]) -> None:
-            await keep_running(owned.path, partial(call_work, owned), owned.should_stop, owned.sleep)
+            await keep_running(owned.path, partial(call_in_own_task, work, owned), owned.should_stop, owned.sleep)
             if not owned.should_stop():
                 log.info("%s: the work has returned, and this worker keeps the partition", owned.path)
             await owned.wait_for_stop()

@@ -1,0 +1,50 @@
+"""Each call of an application's function gets a task of its own on asyncio.
+
+The application may then treat `asyncio.current_task()` as its own: cancel it, await it, or leave `cancelling()` raised,
+as a failed `TaskGroup` does before Python 3.13. None of that reaches the loop of `run`, which makes the next call.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextvars import copy_context
+from typing import TypeVar
+
+from coord_client._grants.blocks import current_holder, task_holders
+from coord_client._runtime.event_loop import running_trio
+
+A = TypeVar("A")
+T = TypeVar("T")
+
+
+async def call_in_own_task(work: Callable[[A], Awaitable[T]], argument: A) -> T:
+    """Behave like `await work(argument)`: in its outcome, its cancellation, its context variables and its locks."""
+    if running_trio():
+        return await work(argument)
+
+    results: list[T] = []
+    errors: list[BaseException] = []
+
+    async def call() -> None:
+        try:
+            results.append(await work(argument))
+        except BaseException as error:
+            errors.append(error)  # asyncio would raise `SystemExit` out of the event loop
+            if isinstance(error, asyncio.CancelledError | GeneratorExit):
+                raise
+
+    context = copy_context()
+    task = asyncio.get_running_loop().create_task(call(), context=context)
+    task_holders[task] = current_holder()
+    try:
+        await task
+    except asyncio.CancelledError:
+        if not results and not errors:  # otherwise the function's own outcome counts
+            raise
+    finally:
+        del task_holders[task]
+
+    for variable, value in context.items():
+        variable.set(value)
+    if errors:
+        raise errors.pop()
+    return results.pop()

@@ -1,0 +1,48 @@
+"""On asyncio, each call of an application's function has a task of its own, and otherwise behaves like a plain call."""
+
+import asyncio
+from contextvars import ContextVar
+
+import pytest
+
+from tests.client.backends import on_asyncio, on_both_backends
+from tests.client.inline_server import InlineServer
+from tests.client.opening import client_of
+
+
+@pytest.mark.parametrize("name", ["queue", "election", "partitions"])
+@on_asyncio
+async def test_application_can_cancel_and_await_the_task_of_a_call(name):
+    async def work(_):
+        tasks.append(asyncio.current_task())
+        await asyncio.sleep(600)
+
+    tasks = []
+    async with client_of(InlineServer()) as client:
+        await client.queue("/queue").put(b"")
+        recipe = getattr(client, name)(f"/{name}", *[[0]] * (name == "partitions"), grace_period=0)
+        async with recipe.running(work):
+            await asyncio.sleep(1)
+            tasks[0].cancel()
+            await asyncio.sleep(5)
+
+            assert [task.cancelled() for task in tasks] == [True, False]
+
+
+@on_both_backends
+async def test_jobs_of_one_consumer_share_context_variables_and_locks():
+    count = ContextVar("count", default=0)
+
+    async def work(_):
+        count.set(count.get() + 1)
+        if count.get() == 1:
+            await client.lock("/lock").acquire()
+            return
+        with pytest.raises(RuntimeError):
+            await client.lock("/lock").acquire()
+        raise SystemExit(count.get())
+
+    async with client_of(InlineServer()) as client:
+        await client.queue("/queue").put_all([b"", b""])
+        with pytest.raises(SystemExit, match="2"):
+            await client.queue("/queue").run(work)
