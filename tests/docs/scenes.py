@@ -221,7 +221,7 @@ SCENES: dict[str, dict[str, Scene]] = {
             await client.queue("/queues/invoices").put(b"invoice 7")
             async def send_invoice(item):
                 signal.raise_signal(signal.SIGTERM)
-                await item.wait_for_stop()
+                await item.sleep(60)
             """,
             'assert await client.queue("/queues/invoices").size() == 0',
         ),

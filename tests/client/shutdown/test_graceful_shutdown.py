@@ -149,6 +149,8 @@ async def run_worker(case: Case) -> None:
         finally:
             with anyio.CancelScope(shield=trio.lowlevel.in_trio_run() and (case.ending in OUTLASTING or not case.asks)):
                 await save(grant)
+        if case.kind == "job":
+            await grant.consume()
 
     async def save(grant: Any) -> None:
         await anyio.sleep(CLEAN_UP)
@@ -207,6 +209,8 @@ def run_worker_in_threads(case: Case) -> None:
                 client.exists_and_watch("/never")[1].wait()
         finally:
             save(grant)
+        if case.kind == "job":
+            grant.consume()
 
     def save(grant: Any) -> None:
         time.sleep(CLEAN_UP)

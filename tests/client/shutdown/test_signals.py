@@ -234,6 +234,7 @@ def test_stop_of_a_leader_that_consumes_in_a_thread_prints_nothing(client: Clien
         def job(item):
             os.kill(os.getpid(), signal.SIGTERM)
             item.wait_for_stop()
+            item.consume()
 
         with connect(sys.argv[1]) as client, stop_on_signals(client):
             thread = threading.Thread(target=client.queue("/empty").run, args=[job])
@@ -447,6 +448,7 @@ def test_exit_of_the_interpreter_finishes_the_job(client: Client, coord_address:
             began.set()
             item.wait_for_stop()
             client.create("/done")
+            item.consume()
 
         began, client = threading.Event(), connect(sys.argv[1])
         (scope := client.queue("/jobs").running(work)).__enter__()

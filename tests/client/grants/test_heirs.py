@@ -1,0 +1,119 @@
+"""A loss stops the code of a block on asyncio, even if the task that has entered the block has ended."""
+
+import asyncio
+from contextlib import AsyncExitStack, aclosing, suppress
+
+import pytest
+
+from coord_client import LockLost
+from tests.client.backends import on_asyncio
+from tests.client.inline_server import InlineServer
+from tests.client.opening import client_of
+
+
+async def inline(step):
+    return await step
+
+
+async def in_gather(step):
+    return (await asyncio.gather(asyncio.wait_for(asyncio.ensure_future(step), 600), asyncio.sleep(0)))[0]
+
+
+async def in_wait(step):
+    task = asyncio.ensure_future(step)
+    await asyncio.wait([task])
+    return task.result()
+
+
+async def export(lock, seconds):
+    async with lock:
+        yield
+        while True:
+            await asyncio.sleep(seconds)
+            yield
+
+
+async def slow_generator(lock, call):
+    async with aclosing(export(lock, 600)) as rows:
+        for _ in range(2):
+            await call(anext(rows))
+
+
+async def slow_reader(lock, call):
+    async with aclosing(export(lock, 0)) as rows:
+        await call(anext(rows))
+        await asyncio.sleep(600)
+
+
+async def exit_stack(lock, call):
+    async with AsyncExitStack() as stack:
+        await call(stack.enter_async_context(lock))
+        await asyncio.sleep(600)
+
+
+async def revoke(client, path="/lock"):
+    [holder] = await client.lock(path).holders()
+    await client.delete(holder.znode)
+
+
+@pytest.mark.parametrize("call", [inline, asyncio.ensure_future, asyncio.shield, in_gather, in_wait])
+@pytest.mark.parametrize("holder", [slow_generator, slow_reader, exit_stack])
+@on_asyncio
+async def test_loss_ends_the_block_with_lock_lost(holder, call):
+    async with client_of(InlineServer()) as client:
+        task = asyncio.create_task(holder(client.lock("/lock"), call))
+        await asyncio.sleep(1)
+
+        await revoke(client)
+        await asyncio.sleep(0.1)
+
+        assert isinstance(task.exception(), LockLost)
+        assert task.cancelling() == 0
+
+
+@on_asyncio
+async def test_loss_cancels_the_new_reader_of_a_generator_and_not_its_first():
+    async with client_of(InlineServer()) as client:
+        rows = export(client.lock("/lock"), 600)
+        await asyncio.ensure_future(anext(rows))
+        reader = asyncio.create_task(inline(anext(rows, None)))
+        await asyncio.sleep(1)
+
+        await revoke(client)
+        await asyncio.sleep(5)
+
+        assert isinstance(reader.exception(), LockLost)
+
+
+@pytest.mark.parametrize("way", ["check", "wait_lost", "should_stop"])
+@on_asyncio
+async def test_supervisor_is_spared_if_another_task_looks_after_the_grant(way):
+    async def watch():
+        with suppress(LockLost):
+            async with stack:
+                if way == "wait_lost":
+                    await held.wait_lost()
+                while not getattr(held, way if way != "wait_lost" else "check")():
+                    await asyncio.sleep(0.1)
+
+    async with client_of(InlineServer()) as client:
+        stack = AsyncExitStack()
+        [held] = await asyncio.gather(stack.enter_async_context(client.lock("/lock")))
+        watcher = asyncio.create_task(watch())
+        await asyncio.sleep(1)
+
+        await revoke(client)
+        await asyncio.sleep(5)
+
+        assert watcher.result() is None
+
+
+@on_asyncio
+async def test_close_does_not_cancel_its_own_task_for_a_block_that_was_left_open():
+    stack = AsyncExitStack()
+    async with client_of(InlineServer()) as client:
+        await asyncio.create_task(stack.enter_async_context(client.lock("/lock")))
+    await asyncio.sleep(5)
+
+    with pytest.raises(LockLost):
+        await stack.aclose()
