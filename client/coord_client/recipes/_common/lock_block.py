@@ -53,6 +53,8 @@ async def _hold(locks: tuple[Held, ...]) -> AsyncIterator[None]:
                 raise build_release_error(held._grant)
     finally:
         await _release_together(locks)
+    for held in locks:
+        held._check_release()
 
 
 async def _release_together(locks: tuple[Held, ...]) -> None:
