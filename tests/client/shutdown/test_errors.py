@@ -225,7 +225,7 @@ async def test_stop_in_an_unrelated_except_clause_logs_nothing(caplog: pytest.Lo
 async def test_work_in_an_unrelated_except_clause_stops_at_once(way: str, caplog: pytest.LogCaptureFixture) -> None:
     async def stop(grant: Grant) -> None:
         terminate()
-        await grant.wait_for_stop()
+        await grant.sleep(60)
 
     with anyio.fail_after(0.1):
         async with worker() as client:

@@ -61,6 +61,7 @@ def test_loop_around_take_finishes_its_item(
                     await item.wait_for_stop()
                     send(signal.SIGTERM)  # as from a wrapper such as `uv run`
                     await anyio.sleep(0.05)
+                    await item.consume()
 
     run(main)
 
@@ -85,6 +86,7 @@ def test_threads_that_wait_for_work_end_so_that_they_can_be_joined(client: Clien
     def work(item: Item[bytes]) -> None:
         send(signal.SIGTERM)
         item.wait_for_stop()
+        item.consume()
 
     with connect(coord_address) as worker, ThreadPoolExecutor(2) as pool, stop_on_signals(worker):
         # The pool begins the third call only after the signal.
@@ -112,6 +114,7 @@ def test_all_functions_of_all_clients_stop_at_the_same_time(run: Run, client: Cl
     async def work(item: coord_client.Item[bytes]) -> None:
         busy.append(item)
         await until(lambda: len(busy) == 2 and all(each.should_stop() for each in busy))
+        await item.consume()
 
     async def main() -> None:
         async with (
@@ -179,6 +182,7 @@ def test_signal_does_not_reach_the_grants_inside_of_a_job(run: Run, client: Clie
         async def job(item: coord_client.Item[bytes]) -> None:
             items.append(item)
             await worker.election("/lock").run(step)
+            await item.consume()
             async with worker.lock("/lock") as held:
                 await step(held)
 

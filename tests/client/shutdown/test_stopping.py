@@ -202,6 +202,7 @@ async def test_stop_of_a_leader_waits_for_the_items_that_it_has_taken() -> None:
             async with jobs.take() as item:
                 await take_seconds(done, item)
                 seen.append(item.should_stop())
+                await item.consume()
 
     async def lead(_: Leadership) -> None:
         async with anyio.create_task_group() as tasks:
