@@ -21,7 +21,7 @@ from enum import IntEnum, auto
 from math import inf
 from typing import Final, cast
 
-from coord_client._grants.heirs import Heirs
+from coord_client._grants.heirs import Heirs, lasting_tasks
 from coord_client._grants.work import WorkIndex
 from coord_client._runtime.asyncio_internals import Task
 
@@ -61,7 +61,7 @@ class AsyncioScope:
         self._task = cast("Task", asyncio.current_task())
         self._loop = self._task.get_loop()
         self._work = work
-        self.heirs = None if work is None else Heirs(self._task)
+        self.heirs = None if work is None or self._task in lasting_tasks else Heirs(self._task)
         self.has_cancelled_exiting_task = False
         """Whether this scope, and no other code, had cancelled the task that has left the block."""
         self._compute_cleanup_deadline = compute_cleanup_deadline

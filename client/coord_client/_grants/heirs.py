@@ -21,6 +21,9 @@ from coord_client._runtime.asyncio_internals import (
     find_waiters,
 )
 
+lasting_tasks: set[object] = set()
+"""The tasks of `run` and `running`. They leave each block that they enter, so they need no heirs."""
+
 _running_generators: dict[asyncio.AbstractEventLoop, dict[FrameType, Task]] = {}
 """The result of `find_running_generators` until the loop's next iteration, because a session loses all its grants."""
 

@@ -33,7 +33,7 @@ async def call_in_own_task(work: Callable[[A], Awaitable[T]], argument: A) -> T:
                 raise
 
     context = copy_context()
-    task = asyncio.get_running_loop().create_task(call(), context=context)
+    task = asyncio.Task(call(), context=context)  # not `create_task`: it is the block's own task, and no step of it
     task_holders[task] = current_holder()
     try:
         await task

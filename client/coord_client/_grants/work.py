@@ -90,8 +90,8 @@ class WorkIndex:
 
     def describe_leftovers(self) -> list[str]:
         """Return the names of the leftovers that are still running."""
-        names = [_describe(future, step) for future, step in self._find_leftovers()]
-        for context, function in find_abandoned_anyio_calls():
+        names = [_describe(future, step) for future, step in self._find_leftovers()] if self._steps else []
+        for context, function in find_abandoned_anyio_calls(self.loop):
             if self in self._find_indexes(context):
                 names.append(_describe_call(function))
         return names

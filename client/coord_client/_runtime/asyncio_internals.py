@@ -10,12 +10,14 @@ import asyncio
 import concurrent.futures
 import gc
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextvars import Context
 from functools import partial
 from inspect import CO_ASYNC_GENERATOR
 from types import AsyncGeneratorType, CoroutineType, FrameType, FunctionType
 from typing import Any, TypeAlias
+
+import anyio.lowlevel
 
 Future: TypeAlias = "asyncio.Future[Any]"
 Task: TypeAlias = "asyncio.Task[Any]"
@@ -37,11 +39,15 @@ def find_waiters(task: Task) -> list[Task]:
 
 
 def _find_waiter(future: Future) -> Task | None:
-    for callback in _get_callbacks(future):
+    callbacks = _get_callbacks(future)
+    for callback, _ in callbacks:
         owner = getattr(callback, "__self__", None)
         if isinstance(owner, asyncio.Task):
             return owner
-    return next(filter(None, map(_find_waiter, _find_relays(future))), None)
+    for relay in _find_relays(future) if callbacks else ():
+        if (waiter := _find_waiter(relay)) is not None:
+            return waiter
+    return None
 
 
 def is_abandoned_by_gather(future: Future) -> bool:
@@ -51,28 +57,32 @@ def is_abandoned_by_gather(future: Future) -> bool:
 
 def find_shield(future: Future) -> Future | None:
     """Return the result of `asyncio.shield(future)`. It can be found only until it is cancelled."""
-    return next(_find_relays(future, "shield"), None)
+    return next(iter(_find_relays(future, "shield")), None)
 
 
-def _find_relays(future: Future, function_name: str = "") -> Iterator[Future]:
-    """Yield the futures to which functions of `asyncio.tasks` are going to report the end of `future`."""
+def _find_relays(future: Future, function_name: str = "") -> list[Future]:
+    """Return the futures to which functions of `asyncio.tasks` are going to report the end of `future`."""
+    relays = []
     for value in _find_captured(future, "asyncio.tasks", function_name):
         if isinstance(value, asyncio.Future) and not isinstance(value, asyncio.Task) and value is not future:
-            yield value
+            relays.append(value)
+    return relays
 
 
-def _find_captured(future: Future, module: str, function_name: str) -> Iterator[object]:
-    """Yield the variables of the callbacks that a function of asyncio has added to `future`."""
-    for callback in _get_callbacks(future):
+def _find_captured(future: Future, module: str, function_name: str) -> list[object]:
+    """Return the variables of the callbacks that a function of asyncio has added to `future`."""
+    values: list[object] = []
+    for callback, _ in _get_callbacks(future):
         function, arguments = (callback.func, callback.args) if isinstance(callback, partial) else (callback, ())
         is_match = isinstance(function, FunctionType) and function.__module__ == module
         if is_match and function.__qualname__.startswith(function_name):
-            yield from arguments
-            yield from gc.get_referents(*function.__closure__ or ())
+            values += arguments
+            values += gc.get_referents(*function.__closure__ or ())
+    return values
 
 
-def _get_callbacks(future: Future) -> list[Callable[..., object]]:
-    return [callback for callback, _ in getattr(future, "_callbacks", None) or ()]
+def _get_callbacks(future: Future) -> Sequence[tuple[Callable[..., object], Context]]:
+    return getattr(future, "_callbacks", None) or ()
 
 
 # Task groups.
@@ -80,7 +90,7 @@ def _get_callbacks(future: Future) -> list[Callable[..., object]]:
 
 def find_task_group(task: Future) -> asyncio.TaskGroup | None:
     """Return the group of an unfinished task."""
-    owners = (getattr(callback, "__self__", None) for callback in _get_callbacks(task))
+    owners = (getattr(callback, "__self__", None) for callback, _ in _get_callbacks(task))
     return next((owner for owner in owners if isinstance(owner, asyncio.TaskGroup)), None)
 
 
@@ -106,12 +116,13 @@ def find_job(future: Future) -> Job | None:
     return next((value for value in values if isinstance(value, concurrent.futures.Future)), None)
 
 
-def find_abandoned_anyio_calls() -> list[tuple[Context, object]]:
+def find_abandoned_anyio_calls(loop: asyncio.AbstractEventLoop) -> list[tuple[Context, object]]:
     """Return the context and the function of each call to `anyio.to_thread` that runs on without its caller."""
-    backend = sys.modules.get("anyio._backends._asyncio")
-    try:
-        workers = [worker for worker in vars(backend)["_threadpool_workers"].get(()) if worker.queue.unfinished_tasks]
-    except (TypeError, KeyError, AttributeError):
+    try:  # each exit of a block asks this, and `RunVar.get` takes five times as long
+        variable = sys.modules["anyio._backends._asyncio"]._threadpool_workers
+        workers = anyio.lowlevel._run_vars[loop].get(variable)
+        workers = workers and [worker for worker in workers if worker.queue.unfinished_tasks]
+    except (KeyError, AttributeError):
         return []
     if not workers:
         return []
@@ -134,9 +145,11 @@ def find_abandoned_anyio_calls() -> list[tuple[Context, object]]:
 def find_outermost_generator() -> FrameType | None:
     """Return the frame of the outermost async generator around the running code."""
     outermost = None
-    for frame in _walk_outwards(sys._getframe(1)):
+    frame: FrameType | None = sys._getframe(1)
+    while frame is not None:
         if frame.f_code.co_flags & CO_ASYNC_GENERATOR:
             outermost = frame
+        frame = frame.f_back
     return outermost
 
 

@@ -111,10 +111,10 @@ def test_call_of_anyio_is_found_once_its_caller_is_cancelled():
         marker.set("caller")
         task = asyncio.create_task(anyio.to_thread.run_sync(step))
         await asyncio.to_thread(began.wait, 30)
-        assert internals.find_abandoned_anyio_calls() == []
+        assert internals.find_abandoned_anyio_calls(asyncio.get_running_loop()) == []
 
         task.cancel()
-        [(context, function)] = internals.find_abandoned_anyio_calls()
+        [(context, function)] = internals.find_abandoned_anyio_calls(asyncio.get_running_loop())
         may_end.set()
         assert (context[marker], function) == ("caller", step)
 
