@@ -6,6 +6,7 @@ list of such names. The docstring of each fallback says what is weaker.
     clock         a clock that includes suspensions
     cores         CPU affinity and quotas
     descriptors   number and limit of open files
+    environment   the caller's locale, for the programs that coord starts
     files         durable writes, reserved space, facts about file systems
     keyboard      single keys from a terminal
     poll          epoll and eventfd

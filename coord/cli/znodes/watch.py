@@ -21,6 +21,7 @@ from coord.cli.common.signals import cancelled_by_signals
 from coord.cli.common.znode_documents import data_document, format_iso_time, format_local_time, stat_document
 from coord.cli.common.znode_paths import path_argument, path_variable
 from coord.platform import IS_UNIX
+from coord.platform.environment import read_caller_environment
 from coord.platform.process import with_descendants
 from coord_client import Client, SessionState, Znode
 from coord_protocol.errors import NoNode
@@ -219,7 +220,7 @@ async def _run_command(cluster: ClusterOptions, command: tuple[str, ...], event:
         "COORD_EVENT_ZXID": str(event.zxid),
         "COORD_EVENT_POSITION": str(event.position),
     }
-    environment = {**os.environ, **cluster.environment, **event_variables}
+    environment = {**read_caller_environment(), **cluster.environment, **event_variables}
     stdin = event.znode.data if event.znode else b""
 
     # In `coord shell`, this is not the main thread, and the shell cancels the task after a signal.
