@@ -1,4 +1,4 @@
-"""The processes that a script leaves running: jobs finish, and idle helpers are stopped."""
+"""The processes that a script leaves running: jobs finish, idle helpers are stopped, and `elect` stops daemons."""
 
 import gzip
 import os
@@ -200,3 +200,38 @@ def test_process_that_cannot_be_measured_counts_as_a_job(start, tmp_path):
     with start("lock --kill-after 0.5", f"sleep 100 & {NOTE_PID}", PATH=str(tmp_path), **WITHOUT_PROC) as script:
         assert script.wait() == 124
         assert not is_alive(script.pids[0])
+
+
+# It fails to get the lock on the file if another copy is running.
+DAEMON = f"""setsid -f {PYTHON} '
+import fcntl, os, signal, time
+signal.signal(signal.SIGTERM, signal.SIG_IGN)
+witness = open("witness", "w")
+try:
+    fcntl.flock(witness, fcntl.LOCK_EX | fcntl.LOCK_NB)
+except BlockingIOError:
+    open("overlap", "w")
+print(os.getpid(), file=open("pids", "a"), flush=True)
+print(flush=True)
+time.sleep(100)' | read"""
+ELECT = "elect --restart-delay 0 --kill-after 0.3"
+
+
+@needs_proc
+@pytest.mark.parametrize("code", [0, 1])
+def test_elect_stops_a_daemon_before_the_restart(start, code):
+    with start(ELECT, f"{DAEMON}; exit {code}") as script:
+        wait_until(lambda: len(script.pids) >= 3)
+
+        assert not (script.directory / "overlap").exists()
+
+
+@needs_proc
+def test_stop_of_elect_ends_the_daemon_of_a_command_that_has_detached_before(start):
+    with start(ELECT, f"{DAEMON}; test $(wc -l < pids) = 1 || sleep 100") as script:
+        wait_until(lambda: len(script.pids) == 2)
+
+        script.process.terminate()
+
+        assert script.wait() == 0
+        assert not any(map(is_alive, script.pids))
