@@ -39,10 +39,13 @@ async def test_each_address_of_a_name_is_tried_within_connect_timeout() -> None:
     async def create_connection(_loop: object, _protocol: object, host: str, port: int) -> tuple[None, Link]:
         return None, await connect_tcp(host, port)
 
+    closed_socket = socket.socket()
+    closed_socket.close()
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(socket, "getaddrinfo", resolve)
         patch.setattr(threading.Thread, "start", refuse)
         patch.setattr(anyio, "connect_tcp", connect_tcp)
+        patch.setattr(Link, "extra", lambda *_: closed_socket, raising=False)
         patch.setattr(JumpingLoop, "create_connection", create_connection)
         for seed in range(5):
             async with open_client("name", connect_timeout=2, rng=random.Random(seed)) as client:

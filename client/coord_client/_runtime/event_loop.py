@@ -12,6 +12,7 @@ from typing import Final, Protocol, Self, TypeVar
 
 import anyio
 
+from coord_client._runtime import forks
 from coord_client._runtime.asyncio_internals import find_waiters
 from coord_client._runtime.streams import Stream
 from coord_client._runtime.timeouts import RequireAnswer
@@ -126,7 +127,7 @@ def event_class() -> type[Event]:
 
 
 class OwnLoop:
-    """The event loop in which this object was created.
+    """The event loop and the process in which this object was created.
 
     A caller from another loop must be refused before it starts a task or waits for an event. Otherwise the error would
     be raised later in one of the client's own tasks, and would close the client.
@@ -136,6 +137,12 @@ class OwnLoop:
         trio = running_trio()
         self._get_running_loop = asyncio.get_running_loop if trio is None else trio.lowlevel.current_trio_token
         self._loop = self._get_running_loop()
+        self._generation = forks.generation
+
+    @property
+    def is_inherited(self) -> bool:
+        """Whether the caller runs in a forked child, which has only a copy of the loop."""
+        return self._generation != forks.generation
 
     def require(self) -> None:
         """Raise `RuntimeError` unless the caller runs in this loop."""
@@ -148,6 +155,11 @@ class OwnLoop:
                 "this client belongs to another event loop, thread or process; call connect() again here, or share a"
                 " client of coord_client.sync between threads"
             )
+
+    def require_process(self) -> None:
+        """Raise `RuntimeError` in a forked child."""
+        if self.is_inherited:
+            raise RuntimeError("this client belongs to the parent process; call connect() again after the fork")
 
 
 def new_event() -> Event:

@@ -11,6 +11,7 @@ from types import TracebackType
 from typing import Generic, NoReturn, ParamSpec, TypeVar
 
 from coord_client._runtime.event_loop import OwnLoop
+from coord_client._runtime.forks import leave_inherited
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -153,6 +154,8 @@ class _Scope(Generic[T]):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> bool | None:
         if self._loop is not None:
+            if self._loop.is_inherited:
+                return await leave_inherited(self._manager, error)
             self._loop.require()
         return await self._manager.__aexit__(kind, error, trace)
 

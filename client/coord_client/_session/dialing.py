@@ -14,6 +14,7 @@ from anyio.abc import SocketAttribute
 from anyio.streams.tls import TLSStream
 
 from coord_client._runtime.event_loop import running_trio
+from coord_client._runtime.forks import forget_socket, withhold_from_children
 from coord_client.renewal import Renewable, TlsContext, read_renewed
 from coord_protocol.address import Address
 
@@ -56,11 +57,13 @@ class _AsyncioStream(asyncio.Protocol, anyio.abc.ByteStream):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
         self._reader.set_transport(transport)
+        withhold_from_children(self, transport.get_extra_info("socket"))
 
     def data_received(self, data: bytes) -> None:
         self._reader.feed_data(data)
 
     def connection_lost(self, error: Exception | None, /) -> None:
+        forget_socket(self)
         self._error = error
         self._reader.feed_eof()
         self._has_room.set()
@@ -109,7 +112,9 @@ async def dial_tcp(address: Address) -> ByteStream:
             loop = asyncio.get_running_loop()
             _, stream = await loop.create_connection(_AsyncioStream, address.host, address.port)
             return stream
-        return await anyio.connect_tcp(address.host, address.port)
+        trio_stream = await anyio.connect_tcp(address.host, address.port)
+        withhold_from_children(trio_stream, trio_stream.extra(SocketAttribute.raw_socket))
+        return trio_stream
     except OSError as error:
         cause = error.__cause__ or error  # the error itself only says that the attempt has failed
         if isinstance(cause, OSError) and cause.errno and cause.errno > 0:
