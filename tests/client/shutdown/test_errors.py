@@ -1,5 +1,6 @@
 """A graceful shutdown hides no error and no exit code. All signals are real, and async code runs in virtual time."""
 
+import asyncio
 import os
 import signal
 import sys
@@ -9,16 +10,19 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import (
     AbstractAsyncContextManager,
     AbstractContextManager,
+    AsyncExitStack,
     asynccontextmanager,
     contextmanager,
     suppress,
 )
+from functools import partial
 from typing import Any, Final, NoReturn
 
 import anyio
 import pytest
 
 from coord_client import Client, ConnectionLost, Grant, Item, Partition, stop_on_signals, sync
+from coord_client._runtime.event_loop import running_trio
 from coord_client._signals import ERROR_TIME
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import InlineServer
@@ -26,7 +30,7 @@ from tests.client.opening import client_of
 from tests.waiting import WAIT_TIMEOUT
 
 Work = Callable[[Any], Awaitable[object]]
-CUT_OFF: Final = "cutting off the handling of an error"
+Fail = Callable[[], Awaitable[object]]
 
 
 class Failed(Exception):
@@ -150,19 +154,131 @@ async def test_program_that_handles_the_error_is_stopped_without_a_message(caplo
     assert caplog.messages == []
 
 
-@on_both_backends
-async def test_error_is_logged_if_its_handling_is_cut_off(caplog: pytest.LogCaptureFixture) -> None:
-    async with worker() as client:
+async def hang_in_finally(fail: Fail) -> None:
+    try:
+        await fail()
+    finally:
+        await anyio.sleep_forever()
+
+
+async def hang_in_two_finally_clauses(fail: Fail) -> None:
+    try:
+        await hang_in_finally(fail)
+    finally:
+        await anyio.sleep_forever()  # a second interruption replaces the first
+
+
+async def hang_before_raising_again(fail: Fail) -> None:
+    try:
+        await fail()
+    except Failed:
+        for _ in range(3):
+            await anyio.sleep(60)
+        raise
+
+
+async def hang_in_an_exit(fail: Fail) -> None:
+    class Slow(AbstractAsyncContextManager[Any]):
+        async def __aexit__(self, *_: object) -> None:
+            await anyio.sleep_forever()
+
+    async with Slow():
+        await fail()
+
+
+async def hang_in_an_exit_stack(fail: Fail) -> None:
+    async with AsyncExitStack() as stack:
+        stack.push_async_callback(anyio.sleep_forever)
+        await fail()
+
+
+async def hang_in_a_retry_of_the_cleanup(fail: Fail) -> None:
+    async def close() -> None:
         try:
+            raise OSError
+        except OSError:
+            await anyio.sleep_forever()
+
+    try:
+        await fail()
+    finally:
+        await close()
+
+
+async def hang_in_a_task(fail: Fail) -> None:
+    if running_trio():
+        async with anyio.create_task_group() as nursery:
+            nursery.start_soon(hang_in_finally, fail)
+    else:
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(hang_in_finally(fail))
+
+
+@pytest.mark.parametrize(
+    "clean_up",
+    [
+        hang_in_finally,
+        hang_in_two_finally_clauses,
+        hang_before_raising_again,
+        hang_in_an_exit,
+        hang_in_an_exit_stack,
+        hang_in_a_retry_of_the_cleanup,
+        hang_in_a_task,
+    ],
+)
+@on_both_backends
+async def test_uncaught_error_is_raised_if_its_cleanup_is_cut_off(clean_up: Callable[[Fail], Awaitable[None]]) -> None:
+    with pytest.raises(Failed):
+        async with worker() as client:
+            await clean_up(partial(run_under_lock, client))
+
+
+@on_both_backends
+async def test_error_long_before_the_signal_is_raised_with_its_own_context() -> None:
+    with pytest.raises(Failed) as raised:  # noqa: PT012
+        async with worker():
+            try:
+                try:
+                    raise KeyError
+                except KeyError:
+                    raise Failed  # noqa: B904
+            finally:
+                await anyio.sleep(10 * ERROR_TIME)
+                terminate()
+                await anyio.sleep_forever()
+
+    assert isinstance(raised.value.__context__, KeyError)
+
+
+@on_both_backends
+async def test_caught_error_is_only_logged_if_the_pause_before_a_retry_is_cut_off(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    async with worker() as client:
+        for is_last in False, True:
             try:
                 await run_under_lock(client)
-            finally:
-                await anyio.sleep_forever()
-        finally:
-            await anyio.sleep_forever()  # a second interruption replaces the first
+            except Failed as error:
+                await anyio.sleep(60)
+                if is_last:
+                    raise RuntimeError from error
 
-    assert CUT_OFF in caplog.text
     assert "in fail_in_the_grace_period" in caplog.text
+
+
+@on_both_backends
+async def test_error_of_the_code_around_the_block_is_left_to_that_code() -> None:
+    has_cleaned_up = False
+    with pytest.raises(Failed):  # noqa: PT012
+        try:
+            raise Failed
+        finally:
+            async with client_of(InlineServer()) as client, stop_on_signals(client):
+                terminate()
+                await anyio.sleep_forever()
+            has_cleaned_up = True
+
+    assert has_cleaned_up
 
 
 @on_both_backends
@@ -390,12 +506,10 @@ def fail_in_a_thread(grant: sync.Grant) -> NoReturn:
 
 
 @pytest.mark.e2e
-def test_error_that_waits_in_a_join_is_logged(client: sync.Client, caplog: pytest.LogCaptureFixture) -> None:
-    with sync.stop_on_signals(client), ThreadPoolExecutor() as pool:
+def test_error_that_waits_in_a_join_is_raised(client: sync.Client) -> None:
+    with pytest.raises(Failed), sync.stop_on_signals(client), ThreadPoolExecutor() as pool:  # noqa: PT012
         pool.submit(client.queue("/empty").run, print)
         client.election("/leader").run(fail_in_a_thread)
-
-    assert "cutting off the handling of an error" in caplog.text
 
 
 @pytest.mark.e2e
@@ -443,15 +557,25 @@ def test_error_of_a_leader_is_logged_if_ctrl_c_has_interrupted_its_caller(
 
 @pytest.mark.e2e
 @pytest.mark.ci
-def test_error_of_the_main_thread_is_logged_if_its_handling_is_cut_off(
-    client: sync.Client, caplog: pytest.LogCaptureFixture
+@pytest.mark.parametrize("error", [Failed, SystemExit])
+def test_error_or_exit_code_of_the_main_thread_is_raised_if_its_cleanup_is_cut_off(
+    client: sync.Client, error: type[BaseException]
 ) -> None:
-    with sync.stop_on_signals(client):
+    with pytest.raises(error, match="3"), sync.stop_on_signals(client):  # noqa: PT012
         try:
             with client.lock("/lock", grace_period=20):
                 terminate()
-                raise Failed
+                raise error(3)
         finally:
             time.sleep(WAIT_TIMEOUT)
 
-    assert CUT_OFF in caplog.text
+
+@pytest.mark.e2e
+def test_main_thread_that_pauses_after_a_caught_error_is_stopped_without_an_error(client: sync.Client) -> None:
+    with sync.stop_on_signals(client):
+        try:
+            raise Failed
+        except Failed:
+            terminate()
+            time.sleep(WAIT_TIMEOUT)
+            pytest.fail("the pause was not interrupted")
