@@ -116,13 +116,13 @@ async def test_failing_log_filter_closes_only_the_client() -> None:
         raise LookupError("request_id")
 
     async def cause_a_warning(client: Client) -> None:
-        log.addFilter(fail)
+        log.logger.addFilter(fail)
         server.expire(client.session_id)
 
     try:
         await check_failure(server, cause_a_warning, LookupError)
     finally:
-        log.removeFilter(fail)
+        log.logger.removeFilter(fail)
 
 
 @on_both_backends

@@ -7,19 +7,32 @@ ERROR    a function of the application has failed; the block of a lost lock has 
 
 The logger has no handler, so unless the application configures `logging`, Python prints the warnings and errors to
 stderr, as it does for an exception in a thread. A `NullHandler` would hide a function that keeps failing in the
-background.
+background. For the same reason, errors are logged even if the logger is disabled: by default, `dictConfig` and
+`fileConfig` disable all loggers that exist already.
 """
 
 import logging
 import time
 from collections import Counter
-from typing import Final
+from typing import Any, Final
 
 MAX_SIMILAR: Final = 5
 PERIOD: Final = 60.0
 """Without a configuration, at most `MAX_SIMILAR` similar messages are printed in this many seconds."""
 
-log: Final = logging.getLogger("coord_client")
+_logger: Final = logging.getLogger("coord_client")
+
+
+class _Log(logging.LoggerAdapter[logging.Logger]):
+    """Passes errors on to the handlers of a disabled logger. The logger's level and filters still apply."""
+
+    def log(self, level: int, msg: object, *args: object, **options: Any) -> None:
+        logger = self.logger
+        if logger.disabled and level >= logging.ERROR:
+            logger = logging.Logger(self.logger.name)  # not registered, so no configuration has disabled it
+            logger.parent = self.logger
+            logger.filters = self.logger.filters
+        logger.log(level, msg, *args, stacklevel=2, **options)
 
 
 class _ForStderr(logging.Filter):
@@ -32,7 +45,7 @@ class _ForStderr(logging.Filter):
         self._period_end = 0.0
 
     def filter(self, record: logging.LogRecord) -> bool:
-        if log.hasHandlers():
+        if _logger.hasHandlers():
             return True
 
         now = time.monotonic()
@@ -50,4 +63,6 @@ class _ForStderr(logging.Filter):
         return self._counts[kind] <= MAX_SIMILAR
 
 
-log.addFilter(_ForStderr())
+_logger.addFilter(_ForStderr())
+
+log: Final = _Log(_logger)

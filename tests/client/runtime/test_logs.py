@@ -1,5 +1,6 @@
 """Tests of the client's log."""
 
+import logging
 import re
 import subprocess
 import sys
@@ -8,7 +9,7 @@ import pytest
 import trio
 
 import coord
-from coord_client._runtime.logs import MAX_SIMILAR
+from coord_client._runtime.logs import MAX_SIMILAR, log
 
 pytestmark = pytest.mark.ci
 
@@ -100,6 +101,35 @@ def test_error_of_a_background_function_is_printed_without_a_configuration(coord
 
     assert stderr.startswith("coord_client: /logs/reminders: the work has failed")
     assert "NameError: name 'send_remindrs' is not defined" in stderr
+
+
+HANDLERS = {"stderr": {"class": "logging.StreamHandler"}}
+
+
+@pytest.mark.e2e
+@pytest.mark.parametrize("configuration", [{}, {"handlers": HANDLERS, "root": {"handlers": ["stderr"]}}])
+def test_error_is_logged_although_a_configuration_has_disabled_all_loggers(
+    coord_address: str, configuration: dict[str, object]
+) -> None:
+    configure = f"import coord_client, logging.config; logging.config.dictConfig({configuration | {'version': 1}})"
+
+    assert "NameError" in stderr_of(configure + TYPO_IN_A_LEADER, coord_address)
+
+
+def test_disabled_logger_passes_only_errors_and_keeps_its_level_and_filters(
+    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    logger = logging.getLogger("coord_client")
+    monkeypatch.setattr(logger, "disabled", True)
+    monkeypatch.setattr(logger, "filters", [lambda record: record.msg != "filtered"])
+
+    log.warning("warning")
+    log.error("filtered")
+    log.error("error")
+    with caplog.at_level("CRITICAL", "coord_client"):
+        log.error("below the level")
+
+    assert [(each.name, each.msg, each.pathname) for each in caplog.records] == [("coord_client", "error", __file__)]
 
 
 WRONG_ADDRESS = """
