@@ -9,7 +9,7 @@ import sys
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import nullcontext
+from contextlib import ExitStack, nullcontext
 from pathlib import Path
 from typing import Final
 
@@ -63,6 +63,25 @@ def test_second_ctrl_c_interrupts_a_stuck_logging_handler(coord_address: str, mo
     with ThreadPoolExecutor() as pool, connect(coord_address) as client, stop_on_signals(client):
         consumer = pool.submit(client.queue("/jobs").run, print)
         build_logger(stop_twice_and_hang).warning("a message")
+
+    assert steps == []
+    assert sys.getprofile() is None
+
+
+def test_cleanups_that_are_stuck_in_a_logging_handler_are_interrupted(
+    coord_address: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def hang() -> None:
+        time.sleep(WAIT_TIMEOUT)
+        steps.append("slept")
+
+    monkeypatch.setattr("coord_client._signals.CLEANUP_AFTER_STOP", 0.3)
+    steps = list[str]()
+    with connect(coord_address) as client, stop_on_signals(client), ExitStack() as cleanups:
+        for _ in range(2):
+            cleanups.callback(build_logger(hang).warning, "a message")
+        signal.raise_signal(signal.SIGTERM)
+        hang()
 
     assert steps == []
     assert sys.getprofile() is None
