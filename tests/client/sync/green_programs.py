@@ -2,16 +2,18 @@
 
 import logging
 import shutil
+import signal
 import sys
 import threading
 import time
 import weakref
 from contextlib import suppress
 
+from coord_client import _signals
 from coord_client.renewal import Tls
-from coord_client.sync import Client, Item, client_per_process, connect
+from coord_client.sync import Client, Item, client_per_process, connect, stop_on_signals
 from coord_client.sync._threads import MAIN_THREAD_WAKE_INTERVAL, ThreadLatch
-from tests.waiting import wait_until
+from tests.waiting import WAIT_TIMEOUT, wait_until
 
 
 def serves_django(server: str) -> None:
@@ -145,6 +147,30 @@ def exits_during_a_job(server: str) -> None:
     jobs.put(b"")
     jobs.running(job).__enter__()
     begun.wait(10)
+
+
+def stops_while_a_greenlet_computes(server: str, *, yields: bool) -> None:
+    """The interruption ends the block. It ends the other greenlet only if that greenlet never yields."""
+
+    def compute() -> None:
+        signal.raise_signal(signal.SIGTERM)
+        give_up_at = time.monotonic() + WAIT_TIMEOUT
+        try:
+            while time.monotonic() < give_up_at:
+                sum(range(1_000_000))
+                if yields:
+                    time.sleep(0)
+        finally:
+            ended.set()
+
+    _signals.CLEANUP_AFTER_STOP = WAIT_TIMEOUT if yields else 0.3
+    ended = threading.Event()
+    thread = threading.Thread(target=compute, daemon=True)
+    with connect(server) as client, stop_on_signals(client):
+        thread.start()
+        thread.join()
+        sys.exit("the block goes on as if its thread had finished")
+    assert ended.is_set() != yields
 
 
 def connects_before_and_after_a_renewal(server: str, tls: Tls) -> list[tuple[str, str]]:

@@ -45,6 +45,17 @@ def test_exit_under_gevent_finishes_the_job_and_closes_the_session(coord_server:
         assert len(client.leases.list()) == 1
 
 
+@pytest.mark.parametrize("yields", [True, False])
+def test_stop_under_gevent_interrupts_the_block_while_another_greenlet_computes(
+    coord_server: EmbeddedServer, yields: bool
+) -> None:
+    call = f"programs.stops_while_a_greenlet_computes(sys.argv[1], yields={yields})"
+
+    ended = run(f"{PATCH}; {IMPORT}; {call}", coord_server.address)
+
+    assert (ended.returncode, ended.stderr) == (0, "")
+
+
 def test_interrupted_wait_under_gevent_leaves_no_timeout_behind(coord_server: EmbeddedServer) -> None:
     ended = run(f"{PATCH}; {IMPORT}; programs.interrupts_waits()", coord_server.address)
 
