@@ -1,0 +1,80 @@
+"""Keeps Ctrl-C on trio out of the client's async code.
+
+By default, trio raises `KeyboardInterrupt` in whichever task is running, between any two instructions. That would kill
+a task of the session, or skip the release of a lock. In a function that is marked as protected, trio instead delivers
+the exception to the main task at its next checkpoint. The innermost marked function on the stack decides.
+
+All async functions of the client are marked, because any of them can begin a task or be called by the application. The
+marks cost nothing at run time. Plain functions have no mark: a loop around `check` may never reach a checkpoint.
+"""
+
+import inspect
+import signal
+import sys
+import threading
+from collections.abc import Awaitable, Callable, Iterator
+from functools import cache
+from types import CodeType, FunctionType, ModuleType, SimpleNamespace
+from typing import TypeVar
+
+from coord_client._runtime.event_loop import running_trio
+
+A = TypeVar("A")
+R = TypeVar("R")
+
+
+def protect_from_ctrl_c() -> None:
+    """If trio runs the current event loop, mark the client's async functions as protected."""
+    if (trio := running_trio()) is not None:
+        _mark_functions(trio)
+
+
+async def call_interruptibly(work: Callable[[A], Awaitable[R]], argument: A) -> R:
+    """Call a function of the application without the protection, so that Ctrl-C ends it even if it never awaits."""
+    return await work(argument)
+
+
+def pass_ctrl_c_to_main_task(error: BaseException) -> None:
+    """If Ctrl-C has ended a background task with `error`, let trio interrupt the main task too.
+
+    The caller must be protected, or trio would raise the exception in the caller again.
+    """
+    is_ctrl_c = BaseExceptionGroup("", [error]).subgroup(KeyboardInterrupt) is not None
+    handler_module = getattr(signal.getsignal(signal.SIGINT), "__module__", None) or ""
+    if is_ctrl_c and handler_module.startswith("trio.") and threading.current_thread() is threading.main_thread():
+        signal.raise_signal(signal.SIGINT)
+
+
+@cache
+def _mark_functions(trio: ModuleType) -> None:
+    # Not a decorator on each function: trio is optional, and may be imported after the client.
+    for name, module in sys.modules.copy().items():
+        if _is_own(name):
+            for function in _find_functions(module, name):
+                for code in _find_async_code(function.__code__):
+                    trio.lowlevel.enable_ki_protection(SimpleNamespace(__code__=code))  # trio marks only the code
+    trio.lowlevel.disable_ki_protection(call_interruptibly)
+
+
+def _is_own(module_name: str) -> bool:
+    return module_name.partition(".")[0] == "coord_client"
+
+
+def _find_functions(owner: ModuleType | type, module_name: str) -> Iterator[FunctionType]:
+    """Yield the functions and methods that a module or a class defines, with and without their decorators."""
+    for member in vars(owner).copy().values():
+        if isinstance(member, type) and member.__module__ == module_name and isinstance(owner, ModuleType):
+            yield from _find_functions(member, module_name)
+        elif isinstance(member, FunctionType | staticmethod | classmethod):
+            for function in member, inspect.unwrap(member):  # type: ignore[arg-type]
+                if isinstance(function, FunctionType) and _is_own(function.__globals__.get("__name__", "")):
+                    yield function
+
+
+def _find_async_code(code: CodeType) -> Iterator[CodeType]:
+    """Yield `code` and the code of its inner functions, if they are async."""
+    if code.co_flags & (inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR):
+        yield code
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield from _find_async_code(constant)
