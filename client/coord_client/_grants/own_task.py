@@ -10,6 +10,7 @@ from contextvars import copy_context
 from typing import TypeVar
 
 from coord_client._grants.blocks import current_holder, task_holders
+from coord_client._runtime.ctrl_c import call_interruptibly
 from coord_client._runtime.event_loop import running_trio
 
 A = TypeVar("A")
@@ -19,7 +20,7 @@ T = TypeVar("T")
 async def call_in_own_task(work: Callable[[A], Awaitable[T]], argument: A) -> T:
     """Behave like `await work(argument)`: in its outcome, its cancellation, its context variables and its locks."""
     if running_trio():
-        return await work(argument)
+        return await call_interruptibly(work, argument)
 
     results: list[T] = []
     errors: list[BaseException] = []
