@@ -6,10 +6,12 @@ import sys
 import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
+from functools import partial
 
 import anyio
 import pytest
 
+from coord_client.sync._exit import close_scopes
 from coord_client.sync._loop import AsyncioLoop
 from coord_client.sync._portal import Portal
 from coord_client.sync._scope import Scope
@@ -22,7 +24,7 @@ def portal() -> Iterator[Portal]:
     started = Portal(loop)
     yield started
     if started.is_usable:
-        loop.stop(started.close_scopes, 5)
+        loop.stop(partial(close_scopes, started), 5)
 
 
 @asynccontextmanager
