@@ -57,6 +57,10 @@ class _AsyncioStream(asyncio.Protocol, anyio.abc.ByteStream):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
         self._reader.set_transport(transport)
+        if hasattr(transport, "max_size"):
+            # asyncio allocates 256 KiB for each read. Depending on its heap, glibc maps new pages for that each time,
+            # which adds a fifth to the CPU time of a lock (measured).
+            transport.max_size = 64 * 1024
         withhold_from_children(self, transport.get_extra_info("socket"))
 
     def data_received(self, data: bytes) -> None:
