@@ -54,6 +54,8 @@ def find_replaced_errors(interruption: BaseException, earlier_error: BaseExcepti
 
 def _is_uncaught(error: BaseException, interruption: BaseException) -> bool:
     """Return whether `interruption` has hit a clause that was going to raise `error`, or another error in its place."""
+    if error.__traceback__ is None and isinstance(error, BaseExceptionGroup):
+        error = error.exceptions[0]  # `except*` has wrapped a single error
     if error.__traceback__ is None:
         return False
     handling_frame = error.__traceback__.tb_frame  # the outermost frame that the error has reached
@@ -84,6 +86,8 @@ def _find_reachable_operations(code: CodeType, offset: int) -> set[str]:
             continue
         reached.add(index)
         instruction = instructions[index]
+        if instruction.opname == "PREP_RERAISE_STAR" or instruction.argrepr == "INTRINSIC_PREP_RERAISE_STAR":
+            return {"POP_EXCEPT"}  # the normal end of an `except*` clause, although a `RERAISE` follows
         if instruction.opcode in dis.hasjrel:
             pending.append(instruction.argval)
         if instruction.opname not in _WITHOUT_SUCCESSOR:

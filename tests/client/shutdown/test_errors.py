@@ -266,6 +266,32 @@ async def test_caught_error_is_only_logged_if_the_pause_before_a_retry_is_cut_of
     assert "in fail_in_the_grace_period" in caplog.text
 
 
+@pytest.mark.parametrize("raises_again", [False, True])
+@on_both_backends
+async def test_except_star_clause_has_handled_its_error_unless_it_raises_it_again(raises_again: bool) -> None:
+    async def retry() -> None:
+        try:
+            await run_under_lock(client)
+        except* Failed:
+            await anyio.sleep(60)
+
+    async def clean_up() -> None:
+        try:
+            await run_under_lock(client)
+        except* Failed:
+            await anyio.sleep(60)
+            raise
+
+    errors = []
+    try:
+        async with worker() as client:
+            await (clean_up() if raises_again else retry())
+    except* Failed as group:
+        errors.append(group)
+
+    assert bool(errors) == raises_again
+
+
 @on_both_backends
 async def test_error_of_the_code_around_the_block_is_left_to_that_code() -> None:
     has_cleaned_up = False
