@@ -25,6 +25,7 @@ The modules:
     cancellation   cancels work on asyncio, where code can swallow a cancellation
     heirs          finds the task that runs a block on asyncio, after the task that has entered it has ended
     work           the index of the tasks and thread calls that a block has started on asyncio
+    loop_hooks     fills these indexes, by wrapping two methods of the event loop
     leftovers      keeps the next holder out until the work that outlives a grant has ended
     blocks         the `with` block of a grant, and the refusal of its writes after a loss
     registry       all grants of one client

@@ -160,7 +160,7 @@ class AsyncioScope:
         if self._is_block_open:
             task: Task | None = self._task
             if self._task.done():
-                task = self.heirs.find() if self._is_loss and self.heirs is not None else None
+                task = self.heirs.find(self._own_cancellations) if self._is_loss and self.heirs is not None else None
             if task is not None:
                 self._cancel_task(task)
             return task is not None

@@ -11,7 +11,8 @@ waiters are spared once another task or thread asks the grant whether it is stil
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
+from itertools import takewhile
 from types import FrameType
 
 from coord_client._runtime.asyncio_internals import (
@@ -22,7 +23,7 @@ from coord_client._runtime.asyncio_internals import (
 )
 
 lasting_tasks: set[object] = set()
-"""The tasks of `run` and `running`. They leave each block that they enter, so they need no heirs."""
+"""The tasks of `run` and `running`. They leave each block that they enter, so they need no heirs, and are none."""
 
 _running_generators: dict[asyncio.AbstractEventLoop, dict[FrameType, Task]] = {}
 """The result of `find_running_generators` until the loop's next iteration, because a session loses all its grants."""
@@ -34,11 +35,12 @@ class Heirs:
     def __init__(self, task: Task) -> None:
         self._task = task
         self._generator = find_outermost_generator()
-        self._waiters = {waiter: waiter.cancelling() for waiter in find_waiters(task)}
+        waiters = takewhile(lambda waiter: waiter not in lasting_tasks, find_waiters(task))
+        self._waiters = {waiter: waiter.cancelling() for waiter in waiters}
         self._are_waiters_spared = False
 
-    def find(self) -> Task | None:
-        """Return the heir, or None."""
+    def find(self, cancelled: Collection[Task]) -> Task | None:
+        """Return the heir, or None. Once the block has `cancelled` a task, it does not climb to that task's waiters."""
         loop = self._task.get_loop()
         if loop not in _running_generators:
             _running_generators[loop] = find_running_generators()
@@ -46,7 +48,7 @@ class Heirs:
 
         candidates = [_running_generators[loop].get(self._generator)] if self._generator is not None else []
         if not self._are_waiters_spared:
-            candidates += self._waiters
+            candidates += [waiter for waiter in self._waiters if not cancelled or waiter in cancelled]
         return next((task for task in candidates if task is not None and not task.done()), None)
 
     def count_earlier_cancellations(self, heir: Task) -> int:

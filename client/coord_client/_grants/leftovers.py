@@ -53,9 +53,9 @@ async def wait_for_leftovers(grant: GrantState, is_safe: Callable[[], bool], is_
 
     async def wait_until(deadline: float, is_over: Callable[[], bool] = lambda: False) -> list[str]:
         """Return the leftovers that are still running after the wait."""
-        while (names := work.describe_leftovers()) and not is_closed():
+        while work.has_leftovers() and not is_closed():
             if grant.now() >= deadline or is_over():
-                return names
+                return work.describe_leftovers()
             try:
                 await asyncio.sleep(min(next(pauses), deadline - grant.now()))
             except asyncio.CancelledError:  # at its end, `asyncio.run` cancels all tasks, and then waits for threads

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable
 from contextvars import copy_context
 from typing import TypeVar
 
-from coord_client._grants.blocks import current_holder, task_holders
+from coord_client._grants.blocks import current_holder, get_loop_hooks, task_holders
 from coord_client._runtime.ctrl_c import call_interruptibly
 from coord_client._runtime.event_loop import running_trio
 
@@ -25,7 +25,10 @@ async def call_in_own_task(work: Callable[[A], Awaitable[T]], argument: A) -> T:
     results: list[T] = []
     errors: list[BaseException] = []
 
+    holder = current_holder()
+
     async def call() -> None:
+        task_holders[asyncio.current_task()] = holder  # an eager task runs before its creator knows it
         try:
             results.append(await work(argument))
         except BaseException as error:
@@ -34,15 +37,14 @@ async def call_in_own_task(work: Callable[[A], Awaitable[T]], argument: A) -> T:
                 raise
 
     context = copy_context()
-    task = asyncio.Task(call(), context=context)  # not `create_task`: it is the block's own task, and no step of it
-    task_holders[task] = current_holder()
+    task = get_loop_hooks().create_task_for_block(call(), context)
     try:
         await task
     except asyncio.CancelledError:
         if not results and not errors:  # otherwise the function's own outcome counts
             raise
     finally:
-        del task_holders[task]
+        task_holders.pop(task, None)
 
     for variable, value in context.items():
         variable.set(value)

@@ -7,36 +7,29 @@ block. Each such *step* is of one of two kinds:
                  another step, or a cancellation has ended the block in the `shield` around it. The grant waits for it.
     background   Any other step, and all that such a step starts. It outlives the block on purpose, and is left alone.
 
-The index learns of a step through `create_task` and `run_in_executor`, which it wraps on the loop object. A task
-factory would see no threads, and the application may replace it.
+The index learns of its steps from `coord_client._grants.loop_hooks`.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
 from contextvars import Context
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final
+from typing import TYPE_CHECKING
 
 from coord_client._runtime.asyncio_internals import (
     Future,
     Job,
     Task,
-    find_abandoned_anyio_calls,
-    find_job,
     find_shield,
     find_task_group,
     find_task_left_cancelling,
     is_abandoned_by_gather,
 )
 
-FindIndexes = Callable[[Context | None], Sequence["WorkIndex"]]
-"""Returns the indexes of the blocks in which code with these context variables has begun; None for the running code."""
-
-_LOOK_UPS: Final = ("getaddrinfo", "getnameinfo", "_getaddrinfo_debug")
-"""Functions that asyncio itself runs in threads. They change nothing, and hang while a name server is down."""
+if TYPE_CHECKING:
+    from coord_client._grants.loop_hooks import LoopHooks
 
 
 @dataclass(slots=True, eq=False)
@@ -60,8 +53,8 @@ class _Step:
 class WorkIndex:
     """The unfinished steps of one block; see the module's docstring."""
 
-    def __init__(self, find_indexes: FindIndexes) -> None:
-        self.loop = asyncio.get_running_loop()
+    def __init__(self, hooks: LoopHooks) -> None:
+        self.hooks = hooks
         self.cancels_new_tasks = False
         """Whether the block ignores its cancellations. Nothing else stops a loop around `wait_for(queue.get(), …)` on
         Python 3.11 while the queue has items: `get` ends first, so `wait_for` drops each cancellation of its caller."""
@@ -69,13 +62,12 @@ class WorkIndex:
         """Whether the block had leftovers at its end."""
         self.takes_steps = True
         """Whether the block is open, or has left work behind. Copies of its context may live on long after that."""
-        self._find_indexes = find_indexes
         self._steps: dict[Future, _Step] = {}
         """The steps in the order of their starts. An executor's thread removes its own step."""
         self._is_open = True
         self._has_ended_early = False
-        if not hasattr(self.loop, "coord_hooks"):
-            _Hooks(self.loop, find_indexes)
+        self._leftover: tuple[Future, _Step] | None = None
+        """One leftover from the latest search. While it runs, `has_leftovers` needs no further search."""
 
     def close(self, *, is_early: bool) -> None:
         """Record the end of the block, in the task that leaves it."""
@@ -83,18 +75,25 @@ class WorkIndex:
         self._has_ended_early = is_early
         if self._steps:
             self._steps.pop(asyncio.current_task(), None)  # type: ignore[arg-type]
-        self.had_leftovers = bool(self.describe_leftovers())
+        self.had_leftovers = self.has_leftovers()
         self.takes_steps = self.had_leftovers
 
     # For the grant.
 
+    def has_leftovers(self) -> bool:
+        """Return whether a leftover is still running."""
+        if self._leftover is not None:
+            future, step = self._leftover
+            if not (step.job or future).done() and self._is_given_up(future, step):
+                return True
+        leftovers = self._find_leftovers() if self._steps else ()
+        self._leftover = leftovers[-1] if leftovers else None
+        return bool(leftovers or self.hooks.find_abandoned_anyio_calls(self))
+
     def describe_leftovers(self) -> list[str]:
         """Return the names of the leftovers that are still running."""
-        names = [_describe(future, step) for future, step in self._find_leftovers()] if self._steps else []
-        for context, function in find_abandoned_anyio_calls(self.loop):
-            if self in self._find_indexes(context):
-                names.append(_describe_call(function))
-        return names
+        names = [_describe(future, step) for future, step in self._find_leftovers()]
+        return names + [_describe_call(function) for function in self.hooks.find_abandoned_anyio_calls(self)]
 
     def find_tasks(self) -> list[Task]:
         """Return the running tasks, also those in the background."""
@@ -125,7 +124,7 @@ class WorkIndex:
         """Return the running leftovers. After the end of the block, also forget the background work."""
         leftovers = []
         is_background: dict[_Step, bool] = {}  # for each running step
-        for future, step in list(self._steps.items()):
+        for future, step in self._steps.copy().items():
             if (step.job or future).done():
                 continue
             starter = step.starter
@@ -152,26 +151,26 @@ class WorkIndex:
 
     # For the hooks.
 
-    def add_task(self, task: Task) -> None:
-        """Record a task that the running code has just started."""
-        if task.done() or self._add(task) is None:
+    def add_task(self, task: Task, starter: Task | None) -> None:
+        """Record a task that `starter` has started. Later calls do nothing."""
+        if task.done() or task in self._steps or self._add(task, starter) is None:
             return
         task.add_done_callback(self._on_task_done)
-        if self.cancels_new_tasks:
-            starter = asyncio.current_task(self.loop)
-            if self._is_open or (starter is not None and _is_cancelled_with_block(starter, self._steps[starter])):
-                task.cancel()
+        if self.cancels_new_tasks and (
+            self._is_open or (starter is not None and _is_cancelled_with_block(starter, self._steps[starter]))
+        ):
+            task.cancel()
 
-    def add_call(self, future: Future, job: Job, function: object) -> None:
-        """Record a call that the running code has just passed to an executor."""
-        step = self._add(future)
+    def add_call(self, future: Future, starter: Task | None, job: Job, function: object) -> None:
+        """Record a call that `starter` has passed to an executor."""
+        step = self._add(future, starter)
         if step is not None:
             step.job = job
             step.function = function
             job.add_done_callback(lambda _: self._steps.pop(future, None))
 
-    def _add(self, future: Future) -> _Step | None:
-        starter = self._steps.get(asyncio.current_task(self.loop))  # type: ignore[arg-type]
+    def _add(self, future: Future, starting_task: Task | None) -> _Step | None:
+        starter = None if starting_task is None else self._steps.get(starting_task)
         if starter is None and not self._is_open:
             return None  # background work, or unrelated code with a copy of the block's context
 
@@ -219,51 +218,3 @@ def _describe_call(function: object) -> str:
         is_from_to_thread = isinstance(getattr(function.func, "__self__", None), Context) and function.args
         function = function.args[0] if is_from_to_thread else function.func
     return f"the call to {getattr(function, '__qualname__', type(function).__qualname__)}"
-
-
-class _Hooks:
-    """Wrappers for two methods of one event loop. They stay for the life of the loop."""
-
-    def __init__(self, loop: Any, find_indexes: FindIndexes) -> None:
-        self._loop = loop
-        self._find_indexes = find_indexes
-        self._create_task = loop.create_task
-        self._run_in_executor = loop.run_in_executor
-        loop.create_task = self.create_task
-        loop.run_in_executor = self.run_in_executor
-        loop.coord_hooks = self
-
-    def create_task(self, *arguments: Any, **options: Any) -> Any:
-        indexes = self._find_indexes(options.get("context"))
-        if not indexes:
-            return self._create_task(*arguments, **options)
-
-        started = self._inspect_soon(indexes)
-        task = self._create_task(*arguments, **options)
-        started.append(task)
-        for index in indexes:
-            if index.loop is self._loop:
-                index.add_task(task)
-        return task
-
-    def run_in_executor(self, executor: Any, func: Any, *arguments: Any) -> Any:
-        future = self._run_in_executor(executor, func, *arguments)
-        indexes = self._find_indexes(None)
-        if indexes and getattr(func, "__name__", "") not in _LOOK_UPS and (job := find_job(future)) is not None:
-            self._inspect_soon(indexes).append(future)
-            for index in indexes:
-                if index.loop is self._loop:
-                    index.add_call(future, job, func)
-        return future
-
-    def _inspect_soon(self, indexes: Sequence[WorkIndex]) -> list[Future]:
-        """Return a list for a new step. It is inspected when its starter waits, and before a new task begins."""
-        started: list[Future] = []
-
-        def inspect() -> None:
-            for future in started:
-                for index in indexes:
-                    index.inspect(future)
-
-        self._loop.call_soon(inspect)
-        return started

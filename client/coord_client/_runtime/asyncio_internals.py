@@ -10,7 +10,7 @@ import asyncio
 import concurrent.futures
 import gc
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextvars import Context
 from functools import partial
 from inspect import CO_ASYNC_GENERATOR
@@ -38,15 +38,14 @@ def find_waiters(task: Task) -> list[Task]:
     return chain[1:]
 
 
-def _find_waiter(future: Future) -> Task | None:
-    callbacks = _get_callbacks(future)
-    for callback, _ in callbacks:
-        owner = getattr(callback, "__self__", None)
-        if isinstance(owner, asyncio.Task):
-            return owner
-    for relay in _find_relays(future) if callbacks else ():
-        if (waiter := _find_waiter(relay)) is not None:
-            return waiter
+def _find_waiter(awaited: Future) -> Task | None:
+    futures = [awaited]
+    for future in futures:  # the list grows; a shield and its inner future refer to each other
+        for callback, _ in _get_callbacks(future):
+            owner = getattr(callback, "__self__", None)
+            if isinstance(owner, asyncio.Task):
+                return owner
+        futures += [relay for relay in _find_relays(future) if relay not in futures]
     return None
 
 
@@ -56,8 +55,9 @@ def is_abandoned_by_gather(future: Future) -> bool:
 
 
 def find_shield(future: Future) -> Future | None:
-    """Return the result of `asyncio.shield(future)`. It can be found only until it is cancelled."""
-    return next(iter(_find_relays(future, "shield")), None)
+    """Return the result of `asyncio.shield` for a task or for its `gather`. It is found only until it is cancelled."""
+    shields = _find_relays(future, "shield") or map(find_shield, _find_relays(future, "gather"))
+    return next(filter(None, shields), None)
 
 
 def _find_relays(future: Future, function_name: str = "") -> list[Future]:
@@ -116,27 +116,44 @@ def find_job(future: Future) -> Job | None:
     return next((value for value in values if isinstance(value, concurrent.futures.Future)), None)
 
 
-def find_abandoned_anyio_calls(loop: asyncio.AbstractEventLoop) -> list[tuple[Context, object]]:
-    """Return the context and the function of each call to `anyio.to_thread` that runs on without its caller."""
-    try:  # each exit of a block asks this, and `RunVar.get` takes five times as long
-        variable = sys.modules["anyio._backends._asyncio"]._threadpool_workers
-        workers = anyio.lowlevel._run_vars[loop].get(variable)
-        workers = workers and [worker for worker in workers if worker.queue.unfinished_tasks]
-    except (KeyError, AttributeError):
-        return []
-    if not workers:
-        return []
+class AnyioThreads:
+    """The threads in which `anyio.to_thread` runs the calls of one event loop."""
 
-    calls = []
-    frames = sys._current_frames()
-    for worker in workers:
-        for frame in _walk_outwards(frames.get(worker.ident)):
-            if frame.f_code is type(worker).run.__code__:
-                match frame.f_locals:
-                    case {"context": Context() as context, "func": function, "future": asyncio.Future() as future}:
-                        if future.cancelled():
-                            calls.append((context, function))
-    return calls
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._main_frames: dict[object, FrameType] = {}
+        """The frame of each thread's main function. Finding it takes a walk through the thread's stack."""
+
+    def find_abandoned_calls(self) -> list[tuple[Context, object]]:
+        """Return the context and the function of each call that runs on without its caller."""
+        try:  # each exit of a block asks this, and `RunVar.get` takes five times as long
+            variable = sys.modules["anyio._backends._asyncio"]._threadpool_workers
+            workers = anyio.lowlevel._run_vars[self._loop].get(variable)
+            if not workers:
+                return []
+            busy = [worker for worker in workers if worker.queue.unfinished_tasks]
+        except (KeyError, AttributeError):
+            return []
+        if not self._main_frames.keys() >= set(busy):
+            self._find_main_frames(workers)
+
+        calls = []
+        for frame in filter(None, map(self._main_frames.get, busy)):
+            match frame.f_locals:
+                case {"context": Context() as context, "func": function, "future": asyncio.Future() as future}:
+                    if future.cancelled():
+                        calls.append((context, function))
+        return calls
+
+    def _find_main_frames(self, workers: Iterable[Any]) -> None:
+        self._main_frames = {}
+        frames = sys._current_frames()
+        for worker in workers:
+            frame = frames.get(worker.ident)
+            while frame is not None and frame.f_code is not type(worker).run.__code__:
+                frame = frame.f_back
+            if frame is not None:
+                self._main_frames[worker] = frame
 
 
 # Async generators.
@@ -172,9 +189,3 @@ def find_running_generators() -> dict[FrameType, Task]:
 
 def _is_step_or_generator(value: object) -> bool:
     return type(value).__name__ in ("async_generator", "async_generator_asend")
-
-
-def _walk_outwards(frame: FrameType | None) -> Iterator[FrameType]:
-    while frame is not None:
-        yield frame
-        frame = frame.f_back

@@ -85,6 +85,42 @@ async def test_loss_cancels_the_new_reader_of_a_generator_and_not_its_first():
         assert isinstance(reader.exception(), LockLost)
 
 
+@pytest.mark.parametrize("call", [inline, asyncio.ensure_future])
+@on_asyncio
+async def test_loss_cancels_no_supervisor_of_a_reader_that_leaves_its_generator_open(call):
+    async def read():
+        await call(anext(rows))
+        await asyncio.sleep(600)
+
+    async def disturb():
+        await asyncio.sleep(1)
+        await revoke(client)
+        await asyncio.sleep(10)
+
+    async with client_of(InlineServer()) as client, aclosing(export(client.lock("/lock"), 0)) as rows:
+        outcomes = await asyncio.gather(read(), disturb(), return_exceptions=True)
+
+    assert [type(outcome) for outcome in outcomes] == [asyncio.CancelledError, type(None)]
+
+
+@on_asyncio
+async def test_block_that_a_job_has_left_open_does_not_cancel_the_next_job():
+    async def work(item):
+        if item.value == b"first":
+            await asyncio.ensure_future(anext(rows))
+        else:
+            await revoke(client)
+            await asyncio.sleep(5)
+
+    async with client_of(InlineServer()) as client, aclosing(export(client.lock("/lock"), 0)) as rows:
+        queue = client.queue("/jobs", max_attempts=1)
+        await queue.put_all([b"first", b"second"])
+        async with queue.running(work):
+            await asyncio.sleep(10)
+
+        assert (await queue.size(), await queue.dead_letters.size()) == (0, 0)
+
+
 @pytest.mark.parametrize("way", ["check", "wait_lost", "should_stop"])
 @on_asyncio
 async def test_supervisor_is_spared_if_another_task_looks_after_the_grant(way):

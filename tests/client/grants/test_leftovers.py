@@ -4,6 +4,7 @@ import asyncio
 import gc
 import logging
 import threading
+import time
 import weakref
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -70,6 +71,10 @@ async def timeout_in_shield():
         await asyncio.shield(upload())
 
 
+async def timeout_in_shielded_gather():
+    await asyncio.wait_for(asyncio.shield(asyncio.gather(upload(), upload(1))), 0.5)
+
+
 async def cancelled_task():
     task = asyncio.create_task(upload(600, cleanup=6.5))
     try:
@@ -95,6 +100,7 @@ async def leftover_of_a_leftover():
         failed_gather_of_a_shield,
         timeout_in_gather,
         timeout_in_shield,
+        timeout_in_shielded_gather,
         cancelled_task,
         leftover_of_a_leftover,
     ],
@@ -220,6 +226,29 @@ async def test_background_work_is_neither_awaited_nor_cancelled(service, end, ca
     assert not errors_in(caplog)
 
 
+@pytest.mark.parametrize("is_eager", [False, True])
+@pytest.mark.parametrize("is_leader", [False, True])
+@on_asyncio
+async def test_leftovers_of_background_work_do_not_keep_the_lock_around_it(is_leader, is_eager):
+    async def serve(_=None):
+        with suppress(KeyError):
+            await failed_gather()
+        await asyncio.sleep(600)
+
+    if is_eager:
+        if not hasattr(asyncio, "eager_task_factory"):
+            pytest.skip("needs Python 3.12")
+        asyncio.get_running_loop().set_task_factory(asyncio.eager_task_factory)
+    async with client_of(InlineServer()) as client:
+        async with client.lock("/lock"):
+            service = asyncio.create_task(client.election("/leader").run(serve) if is_leader else serve())
+            await asyncio.sleep(1)
+
+        assert await measure_wait(client) == pytest.approx(0, abs=0.01)
+        service.cancel()
+        await asyncio.wait([service])
+
+
 @pytest.mark.parametrize(("max_hold", "bound"), [(None, 30.5), (3, 3), (600, 30.5)])
 @on_asyncio
 async def test_bound_cancels_only_what_gather_has_abandoned(max_hold, bound, caplog):
@@ -341,16 +370,18 @@ def test_lock_outlives_a_step_in_a_thread(way, coord_address):
 
 
 @pytest.mark.e2e
-@pytest.mark.parametrize("is_daemon", [False, True])
-def test_close_frees_a_lock_only_after_the_step_of_its_thread(is_daemon, coord_address):
+@pytest.mark.parametrize(("is_daemon", "max_hold"), [(False, None), (True, None), (False, 600)])
+def test_close_frees_a_lock_only_after_the_step_of_its_thread(is_daemon, max_hold, coord_address):
     began = threading.Event()
     outcomes = []
 
     def deposit():
         try:
-            with client.lock("/lock") as held:
+            with client.lock("/lock", max_hold=max_hold) as held:
                 began.set()
                 wait_until(lambda: held.lost)
+                if max_hold:
+                    time.sleep(1.2)  # longer than the cleanup time, after which a lost lock would be freed
                 holders = rival_pool.submit(rival.lock("/lock").holders).result()
                 outcomes.append(len(holders))
         except LockLost:

@@ -29,6 +29,21 @@ async def test_application_can_cancel_and_await_the_task_of_a_call(name):
             assert [task.cancelled() for task in tasks] == [True, False]
 
 
+@on_asyncio
+async def test_task_of_a_call_comes_from_the_task_factory():
+    def factory(loop, coroutine, **options):
+        made.append(asyncio.Task(coroutine, loop=loop, **options))
+        return made[-1]
+
+    async def work(_):
+        return asyncio.current_task()
+
+    made = []
+    asyncio.get_running_loop().set_task_factory(factory)
+    async with client_of(InlineServer()) as client:
+        assert await client.election("/leader").run(work) in made
+
+
 @on_both_backends
 async def test_jobs_of_one_consumer_share_context_variables_and_locks():
     count = ContextVar("count", default=0)

@@ -17,6 +17,7 @@ WAITS = {
     "wait": lambda task: asyncio.wait([task]),
     "gather": lambda task: asyncio.gather(asyncio.gather(task)),
     "shield": asyncio.shield,
+    "shielded gather": lambda task: asyncio.wait([asyncio.shield(asyncio.gather(task))]),
 }
 
 
@@ -108,13 +109,14 @@ def test_call_of_anyio_is_found_once_its_caller_is_cancelled():
         may_end.wait(30)
 
     async def main():
+        threads = internals.AnyioThreads(asyncio.get_running_loop())
         marker.set("caller")
         task = asyncio.create_task(anyio.to_thread.run_sync(step))
         await asyncio.to_thread(began.wait, 30)
-        assert internals.find_abandoned_anyio_calls(asyncio.get_running_loop()) == []
+        assert threads.find_abandoned_calls() == []
 
         task.cancel()
-        [(context, function)] = internals.find_abandoned_anyio_calls(asyncio.get_running_loop())
+        [(context, function)] = threads.find_abandoned_calls()
         may_end.set()
         assert (context[marker], function) == ("caller", step)
 

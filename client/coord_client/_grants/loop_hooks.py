@@ -1,0 +1,106 @@
+"""Tells the index of each block on asyncio which tasks and executor calls the block starts.
+
+`create_task` and `run_in_executor` are wrapped on the loop object, for the rest of its life. A task factory would see
+no threads, and the application may replace it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine, Sequence
+from contextvars import Context
+from typing import Any, Final
+
+from coord_client._grants.work import WorkIndex
+from coord_client._runtime.asyncio_internals import AnyioThreads, Future, Task, find_job
+
+FindIndexes = Callable[[Context | None], Sequence[WorkIndex]]
+"""Returns the indexes of the blocks in which code with these context variables has begun, the outermost first. None
+stands for the running code."""
+
+_LOOK_UPS: Final = ("getaddrinfo", "getnameinfo", "_getaddrinfo_debug")
+"""Functions that asyncio itself runs in threads. They change nothing, and hang while a name server is down."""
+
+
+def get_hooks(find_indexes: FindIndexes) -> LoopHooks:
+    """Return the hooks of the running loop. The first call installs them."""
+    loop: Any = asyncio.get_running_loop()
+    if not hasattr(loop, "coord_hooks"):
+        loop.coord_hooks = LoopHooks(loop, find_indexes)
+    hooks: LoopHooks = loop.coord_hooks
+    return hooks
+
+
+class LoopHooks:
+    """The wrappers of one event loop."""
+
+    def __init__(self, loop: Any, find_indexes: FindIndexes) -> None:
+        self._loop = loop
+        self._find_indexes = find_indexes
+        self._anyio_threads = AnyioThreads(loop)
+        self._starters: list[Task | None] = []
+        """The tasks that are inside `create_task`. An eager task takes its first step there."""
+        self._create_task: Callable[..., Task] = loop.create_task
+        self._run_in_executor: Callable[..., Future] = loop.run_in_executor
+        loop.create_task = self.create_task
+        loop.run_in_executor = self.run_in_executor
+
+    def find_abandoned_anyio_calls(self, index: WorkIndex) -> list[object]:
+        """Return the functions that a block has left running in `anyio.to_thread`, which uses no executor."""
+        calls = self._anyio_threads.find_abandoned_calls()
+        return [function for context, function in calls if index in self._find_indexes(context)]
+
+    def create_task(self, *arguments: Any, **options: Any) -> Task:
+        return self._start_task(self._find_indexes(options.get("context")), arguments, options)
+
+    def create_task_for_block(self, coroutine: Coroutine[Any, Any, None], context: Context) -> Task:
+        """Start the task that runs the innermost block's own code. It is a step only of the blocks around that one."""
+        return self._start_task(self._find_indexes(None)[:-1], [coroutine], {"context": context})
+
+    def _start_task(self, indexes: Sequence[WorkIndex], arguments: Sequence[Any], options: dict[str, Any]) -> Task:
+        if not indexes:
+            return self._create_task(*arguments, **options)
+
+        indexes = [index for index in indexes if index.hooks is self]  # a context can reach another thread's loop
+        starter = self._find_starter(indexes)
+        started = self._inspect_soon(indexes)
+        self._starters.append(starter)
+        try:
+            task = self._create_task(*arguments, **options)
+        finally:
+            self._starters.pop()
+
+        started.append(task)
+        for index in indexes:
+            index.add_task(task, starter)
+        return task
+
+    def run_in_executor(self, executor: Any, func: Any, *arguments: Any) -> Future:
+        future = self._run_in_executor(executor, func, *arguments)
+        indexes = [index for index in self._find_indexes(None) if index.hooks is self]
+        if indexes and getattr(func, "__name__", "") not in _LOOK_UPS and (job := find_job(future)) is not None:
+            starter = self._find_starter(indexes)
+            self._inspect_soon(indexes).append(future)
+            for index in indexes:
+                index.add_call(future, starter, job, func)
+        return future
+
+    def _find_starter(self, indexes: Sequence[WorkIndex]) -> Task | None:
+        """Return the running task. If it is an eager task in its first step, the indexes learn of it only now."""
+        task = asyncio.current_task(self._loop)
+        if self._starters and task is not None and task is not self._starters[-1]:
+            for index in indexes:
+                index.add_task(task, self._starters[-1])
+        return task
+
+    def _inspect_soon(self, indexes: Sequence[WorkIndex]) -> list[Future]:
+        """Return a list for a new step. It is inspected when its starter waits, and before a new task begins."""
+        started: list[Future] = []
+
+        def inspect() -> None:
+            for future in started:
+                for index in indexes:
+                    index.inspect(future)
+
+        self._loop.call_soon(inspect)
+        return started
