@@ -18,8 +18,9 @@ ALLOWED = {
     "coord_client/recipes/_common/lock_block.py: f_back",
     "coord_client/recipes/_common/lock_block.py: f_code",
     # Only a function's instructions tell whether an interruption has hit its `finally` clause or its `except` clause.
-    "coord_client/_replaced_errors.py: dis",
-    "coord_client/_replaced_errors.py: f_code",
+    "coord_client/_runtime/clauses.py: dis",
+    "coord_client/_runtime/clauses.py: f_code",
+    "coord_client/_runtime/clauses.py: tb_frame",
     "coord_client/_replaced_errors.py: tb_frame",
     # Only the call stack tells `_exit_outside_logging` whether the signal has interrupted a logging call.
     "coord_client/sync/_signals.py: _getframe",

@@ -205,6 +205,18 @@ async def hang_in_a_retry_of_the_cleanup(fail: Fail) -> None:
         await close()
 
 
+async def hang_below_other_clauses(fail: Fail) -> None:
+    try:
+        await hang_in_finally(fail)
+    except (KeyError, asyncio.QueueEmpty):
+        pass
+    except Failed:
+        await anyio.sleep(0)
+        raise
+    except ValueError:
+        pass
+
+
 async def hang_in_a_task(fail: Fail) -> None:
     if running_trio():
         async with anyio.create_task_group() as nursery:
@@ -224,6 +236,7 @@ async def hang_in_a_task(fail: Fail) -> None:
         hang_in_an_exit_stack,
         hang_in_a_retry_of_the_cleanup,
         hang_in_a_task,
+        hang_below_other_clauses,
     ],
 )
 @on_both_backends
@@ -231,6 +244,71 @@ async def test_uncaught_error_is_raised_if_its_cleanup_is_cut_off(clean_up: Call
     with pytest.raises(Failed):
         async with worker() as client:
             await clean_up(partial(run_under_lock, client))
+
+
+async def catch_in_the_same_function(fail: Fail) -> None:
+    try:
+        try:
+            await fail()
+        finally:
+            await anyio.sleep_forever()
+    except Failed:
+        pass
+
+
+async def catch_in_a_caller(fail: Fail) -> None:
+    try:
+        await hang_in_an_exit(fail)
+    except KeyError:
+        raise
+    except (ValueError, Exception):
+        pass
+
+
+async def catch_by_a_variable(fail: Fail, retried: type[Exception] = Failed) -> None:
+    try:  # noqa: SIM105
+        await hang_before_raising_again(fail)
+    except retried:
+        pass
+
+
+async def catch_by_suppress(fail: Fail) -> None:
+    with suppress(Failed):
+        await hang_in_two_finally_clauses(fail)
+
+
+async def catch_around_a_task_group(fail: Fail) -> None:
+    try:
+        await hang_in_a_task(fail)
+    except* Failed:
+        pass
+
+
+@pytest.mark.parametrize(
+    "catch",
+    [catch_in_the_same_function, catch_in_a_caller, catch_by_a_variable, catch_by_suppress, catch_around_a_task_group],
+)
+@on_both_backends
+async def test_error_on_its_way_to_a_clause_that_catches_it_is_only_logged(
+    catch: Callable[[Fail], Awaitable[None]], caplog: pytest.LogCaptureFixture
+) -> None:
+    async with worker() as client:
+        await catch(partial(run_under_lock, client))
+
+    assert "in fail_in_the_grace_period" in caplog.text
+
+
+@on_both_backends
+async def test_clause_around_stop_on_signals_gets_the_error() -> None:
+    caught = None
+    async with client_of(InlineServer()) as client:
+        try:
+            async with stop_on_signals(client):
+                await hang_in_finally(partial(run_under_lock, client))
+        except Failed as error:
+            caught = error
+
+    assert isinstance(caught, Failed)
 
 
 @on_both_backends
