@@ -195,7 +195,7 @@ class AsyncioScope:
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> bool:
         self._is_block_open = False
         if self._work is not None:
-            self._work.close(is_early=error is not None)
+            self._work.close(error)
 
         # Keep the timer only if there are survivors to cancel.
         if self.stage >= Stage.CANCELLED:

@@ -47,8 +47,7 @@ class LoopHooks:
 
     def find_abandoned_anyio_calls(self, index: WorkIndex) -> list[object]:
         """Return the functions that a block has left running in `anyio.to_thread`, which uses no executor."""
-        calls = self._anyio_threads.find_abandoned_calls()
-        return [function for context, function in calls if index in self._find_indexes(context)]
+        return self._anyio_threads.find_abandoned_calls(lambda context: index in self._find_indexes(context))
 
     def create_task(self, *arguments: Any, **options: Any) -> Task:
         return self._start_task(self._find_indexes(options.get("context")), arguments, options)

@@ -25,6 +25,7 @@ from coord_client._runtime.asyncio_internals import (
     find_shield,
     find_task_group,
     find_task_left_cancelling,
+    find_waiters,
     is_abandoned_by_gather,
 )
 
@@ -44,6 +45,8 @@ class _Step:
     shield: Future | None = None
     group: asyncio.TaskGroup | None = None
     has_ended: bool = False
+    wants_lock: bool = False
+    """Whether the task has asked for the block's own lock. It does not rely on the block's grant, but waits for it."""
     stale_cancellations: int = 0
     """The part of `Task.cancelling()` that failed task groups have left behind."""
     cancellations_before_block: int = 0
@@ -65,15 +68,15 @@ class WorkIndex:
         self._steps: dict[Future, _Step] = {}
         """The steps in the order of their starts. An executor's thread removes its own step."""
         self._is_open = True
-        self._has_ended_early = False
+        self._was_interrupted = False
         self._leftover: tuple[Future, _Step] | None = None
         """One leftover from the latest search. While it runs, `has_leftovers` needs no further search."""
 
-    def close(self, *, is_early: bool) -> None:
-        """Record the end of the block, in the task that leaves it."""
+    def close(self, error: BaseException | None) -> None:
+        """Record the end of the block, in the task that leaves it with `error`."""
         self._is_open = False
-        self._has_ended_early = is_early
         if self._steps:
+            self._was_interrupted = _stems_from_cancellation(error)
             self._steps.pop(asyncio.current_task(), None)  # type: ignore[arg-type]
         self.had_leftovers = self.has_leftovers()
         self.takes_steps = self.had_leftovers
@@ -106,6 +109,14 @@ class WorkIndex:
             if not (spares_cleanup and _is_cancelled(future, step)):
                 future.cancel()
         return bool(abandoned)
+
+    def on_lock_requested(self) -> None:
+        """Record that the running task asks for the lock of this block, so that the two do not wait for each other."""
+        task = asyncio.current_task()
+        if task in self._steps:
+            for waiting in task, *find_waiters(task):
+                if waiting in self._steps:
+                    self._steps[waiting].wants_lock = True
 
     def record_cancellation(self) -> None:
         """Call this just before the block's first cancellation, for `find_cancelled_with_block`."""
@@ -142,10 +153,12 @@ class WorkIndex:
         return leftovers
 
     def _is_given_up(self, future: Future, step: _Step) -> bool:
+        if step.wants_lock:
+            return False
         if _is_cancelled(future, step):
             return True
         shield = step.shield
-        if shield is not None and (self._has_ended_early if shield.cancelled() else is_abandoned_by_gather(shield)):
+        if shield is not None and (self._was_interrupted if shield.cancelled() else is_abandoned_by_gather(shield)):
             return True
         return is_abandoned_by_gather(future)
 
@@ -197,6 +210,13 @@ class WorkIndex:
                 self._steps[parent].stale_cancellations += 1
         step.has_ended = True
         step.shield = step.group = None  # a step that it has started must not keep its result alive
+
+
+def _stems_from_cancellation(error: BaseException | None) -> bool:
+    """Return whether an error is a cancellation, or was raised in its place, as by a timeout."""
+    while error is not None and not isinstance(error, asyncio.CancelledError | TimeoutError):
+        error = error.__context__
+    return error is not None
 
 
 def _is_cancelled(future: Future, step: _Step) -> bool:

@@ -124,26 +124,32 @@ class AnyioThreads:
         self._main_frames: dict[object, FrameType] = {}
         """The frame of each thread's main function. Finding it takes a walk through the thread's stack."""
 
-    def find_abandoned_calls(self) -> list[tuple[Context, object]]:
-        """Return the context and the function of each call that runs on without its caller."""
-        try:  # each exit of a block asks this, and `RunVar.get` takes five times as long
-            variable = sys.modules["anyio._backends._asyncio"]._threadpool_workers
-            workers = anyio.lowlevel._run_vars[self._loop].get(variable)
-            if not workers:
-                return []
+    def find_abandoned_calls(self, is_wanted: Callable[[Context], bool]) -> list[object]:
+        """Return the functions that run on without their callers, if their context variables are wanted."""
+        try:
+            workers = self._list_workers()
             busy = [worker for worker in workers if worker.queue.unfinished_tasks]
         except (KeyError, AttributeError):
+            return []
+        if not busy:
             return []
         if not self._main_frames.keys() >= set(busy):
             self._find_main_frames(workers)
 
-        calls = []
+        functions = []
         for frame in filter(None, map(self._main_frames.get, busy)):
-            match frame.f_locals:
-                case {"context": Context() as context, "func": function, "future": asyncio.Future() as future}:
-                    if future.cancelled():
-                        calls.append((context, function))
-        return calls
+            match frame.f_locals.get("item"):
+                case (Context() as context, function, _, asyncio.Future() as future, _) if is_wanted(context):
+                    if future.cancelled() or not (future.done() or _find_waiter(future)):
+                        functions.append(function)
+        return functions
+
+    def _list_workers(self) -> list[Any]:
+        backend = sys.modules["anyio._backends._asyncio"]
+        if hasattr(backend, "_threadpool"):  # since anyio 4.17, all loops share their threads
+            return list(backend._threadpool.workers)
+        # Each exit of a block asks this, and `RunVar.get` takes five times as long.
+        return list(anyio.lowlevel._run_vars[self._loop].get(backend._threadpool_workers, ()))
 
     def _find_main_frames(self, workers: Iterable[Any]) -> None:
         self._main_frames = {}

@@ -176,6 +176,41 @@ async def test_lock_is_free_at_once_after_a_block_that_has_cancelled_its_heartbe
         assert await client.lock("/lock").holders() == []
 
 
+@pytest.mark.parametrize("call", [lambda step: step, asyncio.ensure_future])
+@on_asyncio
+async def test_lock_does_not_wait_for_a_leftover_that_waits_for_the_lock(call, caplog):
+    async def save():
+        async with client.lock("/lock", timeout=3):
+            return "saved"
+
+    async def work():
+        with suppress(asyncio.CancelledError):
+            await asyncio.sleep(600)
+        return await call(save())
+
+    async with client_of(InlineServer()) as client:
+        async with client.lock("/lock"):
+            worker = asyncio.create_task(work())
+            await asyncio.sleep(1)
+            worker.cancel()
+
+        assert await worker == "saved"
+    assert not errors_in(caplog)
+
+
+@on_asyncio
+async def test_task_that_a_block_has_peeked_at_through_a_shield_stays_in_the_background():
+    async with client_of(InlineServer()) as client:
+        with suppress(KeyError):
+            async with client.lock("/lock"):
+                service = asyncio.create_task(asyncio.sleep(600))
+                with suppress(TimeoutError):
+                    await asyncio.wait_for(asyncio.shield(service), 0.1)
+                await fail()
+
+        assert await measure_wait(client) == pytest.approx(0, abs=0.01)
+
+
 async def idle_service():
     await asyncio.sleep(600)
 
@@ -333,7 +368,7 @@ async def test_close_waits_for_the_cleanup_of_another_task():
 
 IN_THREAD = {
     "to_thread": asyncio.to_thread,
-    "anyio": anyio.to_thread.run_sync,
+    "anyio": lambda step: anyio.to_thread.run_sync(step, abandon_on_cancel=True),
     "wait_for": lambda step: asyncio.wait_for(asyncio.to_thread(step), 600),
     "shield": lambda step: asyncio.shield(asyncio.to_thread(step)),
     "executor": lambda step: asyncio.get_running_loop().run_in_executor(ThreadPoolExecutor(1), step),

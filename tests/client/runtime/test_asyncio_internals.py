@@ -111,14 +111,15 @@ def test_call_of_anyio_is_found_once_its_caller_is_cancelled():
     async def main():
         threads = internals.AnyioThreads(asyncio.get_running_loop())
         marker.set("caller")
-        task = asyncio.create_task(anyio.to_thread.run_sync(step))
+        task = asyncio.create_task(anyio.to_thread.run_sync(step, abandon_on_cancel=True))
         await asyncio.to_thread(began.wait, 30)
-        assert threads.find_abandoned_calls() == []
+        assert threads.find_abandoned_calls(lambda _: True) == []
 
         task.cancel()
-        [(context, function)] = threads.find_abandoned_calls()
+        await asyncio.wait([task])
+        found = [threads.find_abandoned_calls(is_wanted) for is_wanted in (lambda c: marker in c, lambda _: False)]
         may_end.set()
-        assert (context[marker], function) == ("caller", step)
+        assert found == [[step], []]
 
     asyncio.run(main())
 
