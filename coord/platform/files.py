@@ -179,10 +179,15 @@ def rename_to_new(old: Path, new: Path) -> None:
         os.unlink(old)
 
 
-def try_to_lock(file: int) -> bool:
-    """Take the exclusive lock of a file, which ends when the file is closed. Return False if the file is locked."""
+def try_to_lock(file: int, *, is_shared: bool = False) -> bool:
+    """Lock a file until it is closed. Return False if another lock prevents that.
+
+    On NFS, an exclusive lock needs a file that is open for writing, and a shared lock needs one that is open for
+    reading (flock(2)).
+    """
+    kind = fcntl.LOCK_SH if is_shared else fcntl.LOCK_EX
     try:
-        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        fcntl.flock(file, kind | fcntl.LOCK_NB)
     except BlockingIOError:
         return False
     return True
