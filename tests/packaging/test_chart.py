@@ -125,7 +125,11 @@ def test_replicas_change_no_pod_and_initial_members_are_immutable() -> None:
         ("initialMembers=1", "cannot grow"),
         ("replicaCount=5", "replicaCount"),
         ("resources.limits.memory=2Gi", "clients can fill 2832Mi: raise it"),
-        ("resources.limits.memory=4000000000", "give it in Mi or Gi"),
+        ("resources.limits.memory=2900M", "clients can fill 2832Mi: raise it"),
+        ("resources.limits.memory=4GB", "resources.limits.memory"),
+        ("resources.requests.memory=lots", "resources.requests.memory"),
+        ("resources.limits.cpu=0.2", "resources.requests.cpu"),
+        ("resources.limits.memory=4G,resources.requests.memory=4Gi", "resources.requests.memory"),
         ("env[0].name=COORD_LIMITS_MAX_STATE_BYTES", "use the value limits.stateMiB"),
         ("env[0].name=COORD_SUPER_DIGEST", "use the value superuserSecret"),
     ],
@@ -203,6 +207,8 @@ def test_each_installation_gets_its_own_password_or_an_existing_secret() -> None
         ("", 256, "2832Mi"),
         ("limits.stateMiB=2048", 2048, "11792Mi"),
         ("resources.limits.memory=2.875Gi", 256, "2.875Gi"),
+        ("resources.limits.memory=3G", 256, "3G"),
+        ("resources.limits=null,resources.requests=null", 256, "2832Mi"),
         ("resources=null", 256, "2832Mi"),
     ],
 )
@@ -211,6 +217,41 @@ def test_memory_limit_follows_the_limit_of_the_state(values: str, state_mib: int
 
     assert f"--max-state-bytes={state_mib << 20}" in container["args"]
     assert container["resources"]["limits"] == {"memory": memory}
+
+
+@pytest.mark.parametrize(
+    ("fitting", "excessive"),
+    [
+        ("2969567232", "2969567233"),
+        ("2.9e9", "3.0e+9"),
+        ('"2969567232"', '"+2969567233"'),
+        ('"29E8"', '"3e9"'),
+        ("2969567232000m", "2969567233000m"),
+        ("2969567k", "2969568k"),
+        ("2899968Ki", "2899969Ki"),
+        ("2969M", "2970M"),
+        ("2832Mi", "2833Mi"),
+        ("2.9G", "3G"),
+        ("2.765625Gi", "3Gi"),
+        (".002T", ".003T"),
+        ("0.002Ti", "1Ti"),
+        ("0Pi", "1P"),
+        ("0Ei", "1E"),
+    ],
+)
+def test_memory_request_must_fit_into_the_limit_in_each_unit(tmp_path: Path, fitting: str, excessive: str) -> None:
+    def request(memory: str) -> subprocess.CompletedProcess[str]:
+        (tmp_path / "values.yaml").write_text(f"resources:\n  requests:\n    memory: {memory}\n")
+        return helm("", "template", f"--values={tmp_path}/values.yaml")
+
+    assert request(fitting).returncode == 0
+    assert "2832Mi" in request(excessive).stderr
+
+
+def test_request_may_equal_its_limit_in_another_unit() -> None:
+    resources = container_of("resources.requests.cpu=700m,resources.limits.cpu=0.7")["resources"]
+
+    assert resources["limits"] == {"cpu": "0.7", "memory": "2832Mi"}
 
 
 def test_memory_limit_covers_each_limit_of_memory() -> None:
