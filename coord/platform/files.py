@@ -21,6 +21,11 @@ log = logging.getLogger("coord.storage")
 ZEROS_BYTES: Final = 64 * 1024
 """Length of each write that reserves space without posix_fallocate."""
 
+NO_ROOM: Final = (errno.ENOSPC, errno.EDQUOT)
+"""The errors of a full disk, and of a full disk quota."""
+
+_STAT_BLOCK_BYTES: Final = 512  # the unit of `st_blocks`, whatever the block size of the file system is
+
 _UNSUPPORTED: Final = {
     *(errno.ENOSYS, errno.EPERM, errno.EACCES),  # a sandbox refuses the call
     *(errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY),  # the file system does not support the call
@@ -82,11 +87,12 @@ def _warn_of_weak_sync(device: int) -> None:
     )
 
 
-def reserve(file: int, size: int) -> None:
-    """Extend an empty file to `size` zeros, and reserve their space. Raises `OSError`, also if the disk is full."""
+def reserve(file: int, size: int, *, start: int = 0) -> None:
+    """Extend a file of `start` bytes to `size` bytes with zeros, and reserve their space. Raises `OSError`, also if the
+    disk is full."""
     if allocate := getattr(os, "posix_fallocate", None):
         try:
-            allocate(file, 0, size)
+            allocate(file, start, size - start)
         except OSError as error:
             if error.errno not in _UNSUPPORTED:
                 raise
@@ -94,9 +100,22 @@ def reserve(file: int, size: int) -> None:
             return
 
     zeros = bytes(ZEROS_BYTES)
-    written = 0
+    written = start
     while written < size:
         written += os.pwrite(file, zeros[: size - written], written)
+
+
+def available_bytes(directory: str) -> int:
+    """Return the space that the file system has for new files; 0 if it has no free inode. Raises `OSError`."""
+    disk = os.statvfs(directory)
+    if disk.f_files and not disk.f_ffree:  # without a limit, the number of inodes is reported as 0
+        return 0
+    return disk.f_bavail * disk.f_frsize
+
+
+def allocated_bytes(path: str) -> int:
+    """Return the space that a file takes on the disk. Raises `OSError`."""
+    return os.stat(path).st_blocks * _STAT_BLOCK_BYTES
 
 
 def check_writable(path: str | Path) -> None:

@@ -1,6 +1,5 @@
 """The temporary directory in which a demo's servers keep their data."""
 
-import errno
 import shutil
 import tempfile
 from collections.abc import Iterator
@@ -8,6 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from coord.cli.common.exit_codes import ExitCode, Failure, first_leaf
+from coord.platform.files import NO_ROOM
 from coord.server.storage.wal import SEGMENT_BYTES
 
 
@@ -22,7 +22,7 @@ def temporary_directory() -> Iterator[Path]:
             # A full disk has many symptoms: a refused write, a server or worker that ends, or no progress.
             # A disk without inodes, or with an exhausted quota, may still have free bytes.
             cause = first_leaf(error)
-            is_refused = isinstance(cause, OSError) and cause.errno in (errno.ENOSPC, errno.EDQUOT)
+            is_refused = isinstance(cause, OSError) and cause.errno in NO_ROOM
             if not is_refused and shutil.disk_usage(directory).free >= SEGMENT_BYTES:
                 raise
             remedy = f"the demo ran out of space in {directory.parent}; set TMPDIR to a directory with 500 MB free"
