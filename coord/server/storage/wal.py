@@ -53,9 +53,9 @@ complete batch in the page cache that is not on disk yet.
 batch with a MARK record is written when the log is opened and when it is closed.
 
 *Full disk.* `has_room` is false when the free space and the rest of the current segment together are smaller than a
-segment. If most members are in this state, the cluster refuses commands that need space
+segment. If commits depend on such a member, the cluster refuses commands that need space
 (`coord.core.replica.leadership.proposer`). The remaining space is then used for sessions and deletions. On a nearly
-full disk, new segments are smaller.
+full disk, new segments are smaller. On a full disk, they come from the reserve (`reserve.py`).
 
 *Preallocation.* Measured: an fdatasync takes 80–160 µs if the space already contains data, and 210–260 µs if the file
 must grow, or if the space was reserved but never written, because the file system commits its journal. A segment's
@@ -188,8 +188,14 @@ class Wal:
         if self._unchecked_bytes >= ROOM_CHECK_BYTES or not self.has_room:
             self.check_room()
 
+    @property
+    def segment_number(self) -> int:
+        """Number of the segment that is being written."""
+        return self._sequence
+
     def check_room(self) -> None:
-        """Update `has_room`."""
+        """Update `has_room`, and refill the reserve."""
+        self._files.refill_reserve()
         self._unchecked_bytes = 0
         self.has_room = self._files.free_bytes() + self._size - self._offset >= self._segment_bytes
 
@@ -310,10 +316,10 @@ class Wal:
 
         half_of_free = self._files.free_bytes() // 2 // SECTOR_BYTES * SECTOR_BYTES
         size = min(max(self._segment_bytes, preferred), half_of_free)
-        self._size = max(size, needed)
-        self._files.create(self._name, self._size)
+        self._size = self._files.create_fitting(self._name, max(size, needed), needed)
         self._offset = self._zeroed_up_to = 0
         self._is_segment_new = True
+        self._unchecked_bytes = ROOM_CHECK_BYTES  # the creation may have revealed a quota
 
 
 def remove_segments(files: Files, names: list[str]) -> None:
