@@ -20,7 +20,7 @@ from coord.server.storage.files import RealFiles
 from coord.server.storage.store import Store
 from coord.testing.local.cluster import running
 from coord_client import Client, connect
-from coord_protocol.errors import QuotaExceeded
+from coord_protocol.errors import NoNode, QuotaExceeded
 from tests.backup.building import OldCluster
 from tests.backup.zookeeper_import.sample_files import snapshot, written
 from tests.cli.commands import Shell
@@ -96,12 +96,34 @@ async def test_server_makes_room_after_deletions(small_disk: Path, share: float)
 
 
 @pytest.mark.ci
+async def test_server_frees_its_old_log_after_another_file_has_filled_the_disk(small_disk: Path) -> None:
+    async with running(small_disk, size=1) as cluster, connect(cluster.servers, session_timeout=30) as client:
+        await client.create("/old", b"")
+        await client.create("/lock", b"", ephemeral=True)
+        for _ in range(70):  # nearly one segment
+            await client.set("/old", os.urandom(900_000))
+        with suppress(OSError), (small_disk / "other").open("wb", buffering=0) as file:
+            for _ in range(300):
+                file.write(bytes(1 << 20))
+
+        for _ in range(6):  # a full disk accepts deletions, and these are too long for the rest of the segment
+            with pytest.raises(NoNode):
+                await client.delete("/" + "x" * 900_000)
+
+        await create_when_there_is_room(client, "/new")
+        assert await client.exists("/lock")
+
+
+@pytest.mark.ci
 async def test_backup_comes_from_a_member_with_room(small_disk: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
     """Only member 1 has its directory on the small disk."""
     directory = tmp_path_factory.mktemp("cluster")
     (small_disk / "data").mkdir()
     (directory / "member-1").symlink_to(small_disk / "data")
     async with running(directory) as cluster:
+        async with connect(cluster.address(1)) as client:
+            for number in range(25):  # a small snapshot would fit into the reserve
+                await client.create(f"/large-{number}", os.urandom(900_000))
         with suppress(OSError), (small_disk / "other").open("wb", buffering=0) as file:
             for _ in range(300):
                 file.write(bytes(1 << 20))

@@ -65,7 +65,8 @@ class Removed(msgspec.Struct, frozen=True, gc=False):
 
 
 class DiskSpaceChanged(msgspec.Struct, frozen=True, gc=False):
-    """The disk has no more space for new data, or has space again."""
+    """The disk has no more space for new data, or has space again. A disk without space repeats this input for each new
+    segment of the log."""
 
     has_room: bool
 

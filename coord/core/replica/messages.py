@@ -58,8 +58,8 @@ class SnapshotChunk(WireStruct, frozen=True, tag=66):
 
 
 class NoDiskSpace(WireStruct, frozen=True, tag=67):
-    """Tells the leader that the sender's disk has no room for new data. If the leader sends this message, most disks
-    are full (`coord.core.replica.integrity.disk_space`)."""
+    """Tells the leader that the sender's disk has no room for new data. If the leader sends this message, it refuses
+    the commands that need space (`coord.core.replica.integrity.disk_space`)."""
 
 
 class CompareState(WireStruct, frozen=True, tag=69):

@@ -86,6 +86,8 @@ class Disk:
         self._check_room_at = time.monotonic() + ROOM_CHECK_INTERVAL
         self._had_room = True
         """Whether the disk had room according to the latest `DiskSpaceChanged`."""
+        self._reported_segment = store.segment_number
+        """Number of the log's last segment at that time."""
         self._failure: Exception | None = None
         self._first_failure_lock = Lock()
         """Locked permanently by the first thread that fails."""
@@ -145,8 +147,13 @@ class Disk:
         self._report_room()
 
     def _report_room(self) -> None:
-        if self._store.has_room is not self._had_room:
-            self._had_room = self._store.has_room
+        """Report a change of `has_room`. Without room, also report each new segment, because snapshots can then free
+        the segment before it."""
+        store = self._store
+        has_segment_to_free = not store.has_room and store.segment_number != self._reported_segment
+        if store.has_room is not self._had_room or has_segment_to_free:
+            self._had_room = store.has_room
+            self._reported_segment = store.segment_number
             self._post(DiskSpaceChanged(self._had_room))
 
     def _call_or_fail(self, function: Callable[[T], None], argument: T) -> None:
