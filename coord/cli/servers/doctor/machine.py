@@ -107,7 +107,7 @@ def _check_space(directory: Path) -> Finding:
     total_bytes = max(space.f_blocks * space.f_frsize, 1)
 
     message = f"{free_bytes / GIB:,.1f} GiB free of {total_bytes / GIB:,.1f}"
-    remedy = "a full disk stops the server: free some space, or move `data`"
+    remedy = "a full disk stops writes: free some space, or move `data`"
     if free_bytes < LOW_SPACE:
         return bad("disk space", message, remedy)
     if free_bytes < total_bytes * LOW_SPACE_SHARE:
