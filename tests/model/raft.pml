@@ -49,8 +49,9 @@ mtype = {
     new_link_closes_the_old_link,     /* `coord.server.network.peers.PeerSockets.adopt_peer` */
     leader_forgets_old_replies,       /* `leader.Leader._recover` */
     leader_ignores_late_replies,      /* `leader.Leader.on_append_reply` */
-    recovery_waits_for_a_quorum,      /* `leader.Leader._continue_recovery`, condition 2 in `recovery` */
-    recovery_waits_for_the_log,       /* `leader.Leader._continue_recovery`, condition 3 in `recovery` */
+    recovery_has_a_barrier,           /* `leader.Leader.on_recovering`, reason 1 in `recovery` */
+    recovery_waits_for_a_quorum,      /* `leader.Leader._continue_recovery`, reasons 2 and 3 in `recovery` */
+    lost_leader_has_a_barrier,        /* `leader.Leader._continue_own_recovery` */
     recovery_names_the_incarnation    /* `server.Raft._on_set_integrity` */
 };
 
@@ -62,9 +63,15 @@ hidden byte linearizable_read;     /* A read index covers all that any member ha
 /* A log is a number with one octal digit per entry: the entry's term. The lowest digit is index 1. */
 #define PREFIX(log, index)   ((log) & ((1 << 3 * (index)) - 1))
 #define TERM_AT(log, index)  ((((log) << 3) >> 3 * (index)) & 7)
-#define LAST_INDEX(log)      ((log > 0) + (log > 7) + (log > 63) + (log > 511) + (log > 4095))
+#define LAST_INDEX(log)      ((log > 0) + (log > 7) + (log > 63) + (log > 511) + (log > 4095) + (log > 32767))
 #define LAST_TERM(log)       TERM_AT(log, LAST_INDEX(log))
-#define NONE 3  /* no member */
+#define NONE 7  /* no member */
+
+/* The members from 0 to VOTERS - 1 are voters. A further member is getting its vote, and only that member has the joint
+ * configuration. It can campaign and lead, but it needs a majority of the old voters, to which it does not belong. */
+#define IS_VOTER(member)      ((member) < VOTERS)
+#define IS_MAJORITY(count)    (2 * (count) > VOTERS)
+#define LAST_PEER             (MEMBERS - 2)
 
 mtype = { Follower, Candidate, Leader };
 mtype = { RequestVote, VoteReply, Append, AppendReply, ReadIndex, SetIntegrity, NewerTerm };
@@ -75,7 +82,7 @@ typedef Message {  /* `messages.Message` */
     byte sender, receiver, term, round;
     byte index;        /* durable_index of an Append; match_index of an AppendReply */
     byte incarnation;  /* in a reply: 0, unless the reply is a `messages.RecoveringReply` */
-    short entries
+    int entries
 };
 
 typedef Progress {  /* `progress.Progress` and `recovery.PeerRecovery` */
@@ -83,15 +90,15 @@ typedef Progress {  /* `progress.Progress` and `recovery.PeerRecovery` */
     unsigned acked_round : 4;
     unsigned since : 4;
     unsigned incarnation : 2;
-    unsigned goal : 3;
+    unsigned barrier : 3;
     bool recovers, is_over
 };
 
 typedef Member {
     /* `server.Raft` */
     unsigned term : 3;
-    unsigned voted_for : 2 = NONE;
-    unsigned leader : 2 = NONE;
+    unsigned voted_for : 3 = NONE;
+    unsigned leader : 3 = NONE;
     unsigned durable_index : 3;
     unsigned incarnation : 2;
     bool is_lost;
@@ -100,18 +107,18 @@ typedef Member {
     unsigned leader_durable_index : 3;
     unsigned round : 4;  /* also the leader's round */
     /* `candidate.Candidate`: sets of members, one bit for each */
-    unsigned votes : 3;
-    unsigned lost_votes : 3;
+    unsigned votes : 5;
+    unsigned lost_votes : 5;
     /* `leader.Leader` */
     unsigned term_start : 3;
     unsigned commit_index : 3;
     unsigned sent_durable_index : 3;
     mtype role = Follower;
-    short entries;
-    Progress peers[2]
+    int entries;
+    Progress peers[MEMBERS - 1]
 };
 
-Member members[3];
+Member members[MEMBERS];
 Message message;                  /* The message of this step. */
 chan delayed = [1] of { Message };
 byte me;                          /* The member that acts. */
@@ -123,23 +130,35 @@ byte read_asker, read_leader, read_round, read_index;
 
 /* History, which only the properties use. */
 byte elected_terms;               /* One bit for each term. */
-short committed;                  /* Longest log that any member has committed. */
+int committed;                    /* Longest log that any member has committed. */
 byte committed_before_read;
 
-hidden byte i, found;
+hidden byte i, j, found, agreeing, agreeing_intact, lost_voters, is_agreed;
 
-#define my            members[me]
-#define PEER(number)  ((me + 1 + number) % 3)
-#define PROGRESS(of)  my.peers[(of + 2 - me) % 3]
-#define SIZE(set)     (((set) & 1) + ((set) >> 1 & 1) + ((set) >> 2))
-#define MY_LOSS       (my.is_lost -> my.incarnation : 0)
+#define my              members[me]
+#define PEER(number)    ((me + 1 + number) % MEMBERS)
+#define PROGRESS(of)    my.peers[(of + MEMBERS - 1 - me) % MEMBERS]
+#define HAS(set, voter) (IS_VOTER(voter) && (set) >> voter & 1)
+#define VOTERS_IN(set)  (HAS(set, 0) + HAS(set, 1) + HAS(set, 2) + HAS(set, 3) + HAS(set, 4))
+#define MY_LOSS         (my.is_lost -> my.incarnation : 0)
 
-/* `quorum.agreed_if_intact`: whether a quorum has reached a value. A leader is intact. So if all three members agree
- * and at most one has lost data, an intact majority agrees too. */
-#define COUNTS(peer, field, value)  (peer.field >= value && REQUIRE(reply_counts_if_intact, !peer.recovers))
-#define AGREED(ours, field, value) \
-    ((ours >= value) + COUNTS(my.peers[0], field, value) + COUNTS(my.peers[1], field, value) >= 2)
-#define IS_CONFIRMED(value)  AGREED(my.round, acked_round, value)
+/* `leader.Leader._is_majority_with`, apart from the follower's integrity */
+#define IS_MAJORITY_WITH(member)  (IS_VOTER(me) && IS_VOTER(member) && (VOTERS == 2 || VOTERS == 3 && !my.is_lost))
+
+inline count_voter(member, has_reached, has_lost) {
+    WHEN(IS_VOTER(member))
+        agreeing = agreeing + (has_reached);
+        agreeing_intact = agreeing_intact + (has_reached && REQUIRE(reply_counts_if_intact, !has_lost));
+        lost_voters = lost_voters + has_lost
+    END
+}
+
+/* `quorum.agreed_if_intact`: set is_agreed to whether a quorum has reached a value. */
+#define AGREE(ours, field, value) \
+    agreeing = 0; agreeing_intact = 0; lost_voters = 0; \
+    count_voter(me, ours >= value, my.is_lost); \
+    for (j : 0 .. LAST_PEER) { count_voter(PEER(j), my.peers[j].field >= value, my.peers[j].recovers) }; \
+    is_agreed = IS_MAJORITY(agreeing_intact) || agreeing == VOTERS && !IS_MAJORITY(lost_voters)
 
 /* All roles. */
 
@@ -164,15 +183,15 @@ inline become_follower() {  /* `server.Raft.become_follower` */
     my.role = Follower; my.leader = NONE;
     my.match_index = 0; my.leader_durable_index = 0; my.round = 0; my.votes = 0; my.lost_votes = 0;
     my.term_start = 0; my.commit_index = 0; my.sent_durable_index = 0;
-    for (i : 0 .. 1) {
-        my.peers[i].match_index = 0; my.peers[i].acked_round = 0; my.peers[i].since = 0; my.peers[i].goal = 0;
+    for (i : 0 .. LAST_PEER) {
+        my.peers[i].match_index = 0; my.peers[i].acked_round = 0; my.peers[i].since = 0; my.peers[i].barrier = 0;
         my.peers[i].incarnation = 0; my.peers[i].recovers = false; my.peers[i].is_over = false
     }
     skip
 }
 
 inline append_entry() {  /* `leader.Leader.propose` */
-    assert(LAST_INDEX(my.entries) < 5);
+    assert(LAST_INDEX(my.entries) < 6);
     my.entries = my.entries | my.term << 3 * LAST_INDEX(my.entries)
 }
 
@@ -186,8 +205,9 @@ inline restart() {  /* `server.Raft.__init__` */
 
 /* Elections. */
 
-/* An intact member needs no pre-vote in the model. A member that has lost data needs the pre-votes of all members. */
-#define WINS_PRE_VOTE  (!my.is_lost || members[PEER(0)].term <= my.term && members[PEER(1)].term <= my.term)
+/* An intact member needs no pre-vote in the model. A member that has lost data needs the pre-votes of all voters. */
+#define GRANTS(member)  (!IS_VOTER(member) || members[member % MEMBERS].term <= my.term)
+#define WINS_PRE_VOTE   (!my.is_lost || GRANTS(0) && GRANTS(1) && GRANTS(2) && GRANTS(3) && GRANTS(4))
 
 inline become_candidate() {  /* `server.Raft.become_candidate`, `candidate.Candidate.on_persisted` */
     /* The pre-votes came over new links, so a vote request from before the loss cannot arrive any more. */
@@ -204,7 +224,8 @@ inline become_candidate() {  /* `server.Raft.become_candidate`, `candidate.Candi
 inline become_leader() {  /* `server.Raft.become_leader`, `leader.Leader.__init__` */
     CHECK(election_safety, (elected_terms >> my.term & 1) == 0);
     elected_terms = elected_terms | 1 << my.term;
-    my.role = Leader; my.is_lost = false; my.votes = 0; my.lost_votes = 0;
+    my.role = Leader; my.votes = 0; my.lost_votes = 0;
+    my.is_lost = my.is_lost && RULE(lost_leader_has_a_barrier);
     append_entry();
     my.term_start = LAST_INDEX(my.entries)
 }
@@ -224,8 +245,8 @@ inline on_request_vote() {  /* `server.Raft._on_request_vote`, `follower.Followe
 inline on_vote_reply() {  /* `candidate.Candidate._count_vote`, `quorum.is_quorum` */
     my.votes = my.votes | 1 << message.sender;
     WHEN(message.incarnation && RULE(vote_counts_if_intact)) my.lost_votes = my.lost_votes | 1 << message.sender END;
-    WHEN(SIZE(my.votes ^ my.lost_votes) >= 2
-         || SIZE(my.votes) == 3 && REQUIRE(lost_majority_does_not_elect, SIZE(my.lost_votes) < 2))
+    WHEN(!my.is_lost && IS_MAJORITY(VOTERS_IN(my.votes ^ my.lost_votes))
+         || VOTERS_IN(my.votes) == VOTERS && REQUIRE(lost_majority_does_not_elect, !IS_MAJORITY(VOTERS_IN(my.lost_votes))))
         WITNESS(lost_member_is_elected, my.is_lost && committed);
         WITNESS(recovered_member_is_elected, !my.is_lost && my.incarnation);
         become_leader()
@@ -287,7 +308,9 @@ inline send_append(to, last) {  /* `leader.Leader._send_append` */
     send(Append, to);
     message.entries = PREFIX(my.entries, last);
     message.round = my.round;
-    message.index = (RULE(append_reports_the_disk) -> MIN(my.durable_index, last) : last);
+    WHEN(IS_MAJORITY_WITH(message.receiver))
+        message.index = (RULE(append_reports_the_disk) -> MIN(my.durable_index, last) : last)
+    END;
     WHEN(READ) my.sent_durable_index = MAX(my.sent_durable_index, message.index) END
 }
 
@@ -301,7 +324,7 @@ inline on_recovering() {  /* `leader.Leader.on_recovering`, `leader.Leader._reco
         start_round();
         WHEN(RULE(leader_forgets_old_replies)) peer.match_index = 0; peer.acked_round = 0 END;
         peer.recovers = true; peer.incarnation = message.incarnation; peer.since = my.round;
-        peer.goal = LAST_INDEX(my.entries)  /* The code sets the goal later: condition 1 in `recovery`. */
+        peer.barrier = LAST_INDEX(my.entries) + RULE(recovery_has_a_barrier)
     :: else
     fi;
     peer.is_over = false
@@ -309,24 +332,30 @@ inline on_recovering() {  /* `leader.Leader.on_recovering`, `leader.Leader._reco
 
 inline on_append_reply() {  /* `leader.Leader.on_append_reply` */
     WHEN(REQUIRE(leader_ignores_late_replies, message.round >= peer.since))
-        peer.acked_round = MAX(peer.acked_round, message.round);
+        WHEN(READ || !RULE(recovery_has_a_barrier)) peer.acked_round = MAX(peer.acked_round, message.round) END;
         /* The leader compares match_index only with indexes of its own term, so lower values need no states. */
         WHEN(REQUIRE(leader_commits_its_term, message.index >= my.term_start))
             peer.match_index = MAX(peer.match_index, message.index)
         END;
-        WHEN(peer.is_over) peer.recovers = false; peer.is_over = false; peer.goal = 0 END
+        WHEN(peer.is_over) peer.recovers = false; peer.is_over = false; peer.barrier = 0 END
     END
 }
 
-/* `leader.Leader._continue_recovery` */
-#define HAS_RECOVERED(peer) (peer.recovers \
-    && REQUIRE(recovery_waits_for_a_quorum, IS_CONFIRMED(peer.since)) \
-    && REQUIRE(recovery_waits_for_the_log, peer.match_index >= peer.goal))
-
-inline end_recovery(number) {
-    my.peers[number].is_over = true;
-    send(SetIntegrity, PEER(number));
-    message.incarnation = my.peers[number].incarnation
+inline continue_recovery(progress) {  /* `leader.Leader._continue_recovery` */
+    if
+    :: RULE(recovery_has_a_barrier) -> is_agreed = my.commit_index >= progress.barrier
+    :: else -> AGREE(my.round, acked_round, progress.since)  /* A quorum only answers a heartbeat. */
+    fi;
+    if
+    :: LAST_INDEX(my.entries) < progress.barrier -> append_entry()
+    :: else ->
+        WHEN(REQUIRE(recovery_waits_for_a_quorum, is_agreed) && progress.match_index >= progress.barrier)
+            progress.is_over = true;
+            send(SetIntegrity, PEER(other));
+            message.incarnation = progress.incarnation
+        END
+    fi;
+    skip
 }
 
 inline answer_read() {  /* `leader.Leader._answer_reads` */
@@ -340,27 +369,36 @@ inline answer_read() {  /* `leader.Leader._answer_reads` */
 inline finish_leaders_turn() {  /* `leader.Leader.finish_turn` */
     found = (RULE(leader_counts_its_disk) -> my.durable_index : LAST_INDEX(my.entries));
     for (i : my.commit_index + 1 .. LAST_INDEX(my.entries)) {  /* `leader.Leader._advance_commit` */
-        WHEN(AGREED(found, match_index, i) && REQUIRE(leader_commits_its_term, i >= my.term_start))
+        AGREE(found, match_index, i);
+        WHEN(is_agreed && REQUIRE(leader_commits_its_term, i >= my.term_start))
+            WITNESS(only_all_voters_commit, !IS_MAJORITY(agreeing_intact));
             WITNESS(leader_commits_before_its_disk, i > my.durable_index);
             WITNESS(last_term_commits, my.term == TERMS);
             commit(i);
             my.commit_index = i
         END
     }
+    /* `leader.Leader._continue_own_recovery` */
+    WHEN(my.is_lost && MIN(my.commit_index, my.durable_index) >= my.term_start)
+        WITNESS(lost_leader_recovers, true);
+        my.is_lost = false
+    END;
     WHEN(read_state == Waiting && read_leader == me
          && REQUIRE(read_waits_for_term_start, my.commit_index >= my.term_start))
         WITNESS(deposed_leader_gets_a_read, LAST_TERM(committed) > my.term);
         WHEN(RULE(read_covers_leaders_commits)) read_index = my.commit_index END;
         WHEN(RULE(read_covers_followers_commits)) read_index = MAX(read_index, my.sent_durable_index) END;
         if
-        :: read_asker != me && REQUIRE(asker_confirms_if_intact, !PROGRESS(read_asker).recovers) -> answer_read()
+        :: read_asker != me && IS_MAJORITY_WITH(read_asker) &&
+           REQUIRE(asker_confirms_if_intact, !PROGRESS(read_asker).recovers) -> answer_read()
         :: else ->
             WHEN(RULE(read_starts_a_round)) start_round() END;
             read_state = UnderWay; read_round = my.round
         fi
     END;
-    WHEN(read_state == UnderWay && read_leader == me && REQUIRE(read_waits_for_a_quorum, IS_CONFIRMED(read_round)))
-        answer_read()
+    WHEN(read_state == UnderWay && read_leader == me)
+        AGREE(my.round, acked_round, read_round);
+        WHEN(REQUIRE(read_waits_for_a_quorum, is_agreed)) answer_read() END
     END
 }
 
@@ -419,6 +457,16 @@ inline choose_index(highest) {
     od
 }
 
+inline act_on_peer() {
+    if
+    :: d_step { my.role == Candidate -> send(RequestVote, PEER(other)); message.entries = my.entries }
+    :: d_step { my.term > members[PEER(other)].term -> send(NewerTerm, PEER(other)) }
+    :: d_step { my.peers[other].recovers -> continue_recovery(my.peers[other]) }
+    :: my.role == Leader -> choose_index(LAST_INDEX(my.entries)); skip; d_step { send_append(PEER(other), chosen) }
+    :: else
+    fi
+}
+
 inline act() {
     if
     :: d_step {
@@ -430,7 +478,7 @@ inline act() {
     :: d_step { my.leader != NONE -> send_append_reply() }
     :: d_step { READ && read_state == Unasked && (my.role == Leader || my.leader != NONE) -> begin_read() }
     :: d_step { RESTARTS -> restart() }
-    :: losses < LOSSES ->  /* The member starts with a part of its log, and knows of the loss. */
+    :: losses < LOSSES && MAY_LOSE(me) ->  /* The member starts with a part of its log, and knows of the loss. */
         choose_index(my.durable_index);
         losses++;
         d_step {
@@ -438,13 +486,11 @@ inline act() {
             restart();
             my.term = LAST_TERM(my.entries); my.voted_for = NONE; my.is_lost = true; my.incarnation++
         }
-    :: if :: other = 0 :: other = 1 fi;
+    :: choose_index(LAST_PEER);
+        other = chosen;
         if
-        :: d_step { my.role == Candidate -> send(RequestVote, PEER(other)); message.entries = my.entries }
-        :: d_step { my.term > members[PEER(other)].term -> send(NewerTerm, PEER(other)) }
-        :: d_step { HAS_RECOVERED(my.peers[other]) -> end_recovery(other) }
-        :: my.role == Leader -> choose_index(LAST_INDEX(my.entries)); skip; d_step { send_append(PEER(other), chosen) }
-        :: else
+        :: !IS_LINKED(me, PEER(other))
+        :: else -> act_on_peer()
         fi
     fi
 }
@@ -452,8 +498,8 @@ inline act() {
 active proctype cluster() {
     byte other, chosen;
 
-    d_step {  /* Member 0 has won term 1 with the vote of member 1. */
-        members[0].term = 1; members[0].voted_for = 0; members[1].term = 1; members[1].voted_for = 0;
+    d_step {  /* Member 0 has won term 1 with the votes of the smallest majority. */
+        for (i : 0 .. VOTERS / 2) { members[i].term = 1; members[i].voted_for = 0 }
         become_leader();
         WHEN(!SLOW_DISKS) flush() END
     }
@@ -463,7 +509,7 @@ end:
     :: atomic {
         read_state != Ended ->
         if
-        :: if :: me = 0 :: me = 1 :: me = 2 fi; act()
+        :: choose_index(MEMBERS - 1); me = chosen; act()
         :: delayed ? message
         fi;
         skip;

@@ -21,10 +21,18 @@ class Bounds:
 
     candidates: tuple[str, ...]
     """Members that may become candidates in term 1, term 2, and so on: "12" means the members 1 and 2."""
+    voters: int = 3
+    """Number of voters, from 2 to 5."""
+    has_new_voter: bool = False
+    """Whether one more member is getting its vote, which the other members have not learned."""
+    links: tuple[str, ...] | None = None
+    """Pairs of members that can exchange messages, such as "01"; None for all pairs."""
     writes: int = 0
-    """Number of entries apart from the no-op entry of each leader."""
+    """Number of entries apart from the no-op entries."""
     losses: int = 0
     """Number of losses of data, at most 3."""
+    losers: str = "01234"
+    """Members that may lose data."""
     read: bool = False
     slow_disks: bool = False
     """Whether an entry becomes durable in a step of its own."""
@@ -35,11 +43,16 @@ class Bounds:
     def macros(self) -> dict[str, object]:
         """Return the macros that the model expects."""
         campaigns = [f"m == {member} && t == {term}" for term, ids in enumerate(self.candidates, 1) for member in ids]
+        links = [f"a == {a} && b == {b} || a == {b} && b == {a}" for a, b in self.links or ()]
         return {
+            "VOTERS": self.voters,
+            "MEMBERS": self.voters + self.has_new_voter,
+            "IS_LINKED(a, b)": " || ".join(links) or 1,
             "TERMS": len(self.candidates),
             "MAY_CAMPAIGN(m, t)": " || ".join(campaigns) or 0,
             "WRITES": self.writes,
             "LOSSES": self.losses,
+            "MAY_LOSE(m)": " || ".join(f"m == {member}" for member in self.losers),
             "READ": int(self.read),
             "SLOW_DISKS": int(self.slow_disks),
             "RESTARTS": int(self.restarts),

@@ -237,6 +237,8 @@ class InvariantChecker:
         pair = {leader.member, follower}
         if configuration.outgoing or follower not in configuration.voters or not _is_quorum(configuration, pair):
             raise Violation("commits of followers", f"leader {leader.member} lets {follower} commit in {configuration}")
+        if leader.integrity and not pair.issuperset(configuration.voters):
+            raise Violation("commits of followers", f"leader {leader.member} recovers, and lets {follower} commit")
         peer = leader.role.progress.get(follower) if isinstance(leader.role, Leader) else None
         if peer is not None and peer.recovery is not None:
             raise Violation("commits of followers", f"leader {leader.member} lets {follower} commit while it recovers")
