@@ -14,12 +14,6 @@ BUSY_STALL: Final = 0.3  # seconds for which a busy machine or a garbage collect
 FEW_BYTES: Final = 16 * 1024  # a size up to this number is probably meant in KiB or MiB
 LOW_DRIFT: Final = 0.001  # NTP changes the speed of each clock by up to 0.0005
 
-ELECTION_CHANGE_RULE: Final = (
-    "with more than three voters, or during a change of members, change timing.election by at most a factor of two in"
-    " one rolling restart"
-)
-"""Part of each advice to change `timing.election`. After a larger step, a disk failure could lose a write."""
-
 _RANGES: Final = {
     "heartbeat": (0.005, "heartbeats keep a CPU core busy", 2, "the election timeout must be even longer"),
     "election": (0.02, "a short delay causes an election", 20, "a frozen leader stops all writes for that long"),
@@ -86,8 +80,6 @@ def _check_drift(settings: Settings) -> Iterator[SettingWarning]:
 
 def _build_timing_warning(name: str, observation: str, better: str) -> SettingWarning:
     remedy = f"set timing.{name} to {better}"
-    if name == "election":
-        remedy += f"; {ELECTION_CHANGE_RULE}"
     return SettingWarning(table="timing", text=f"timing.{name} = {observation}", remedy=remedy)
 
 

@@ -15,11 +15,8 @@ from coord.cli.servers.doctor import acls, machine
 from coord.cli.servers.doctor.findings import Finding, Verdict, bad
 from coord.cli.servers.doctor.machine import check_data, evaluate_syncs
 from coord.cli.servers.doctor.servers import Probe, check_servers, probe_cluster
-from coord.core.config import TimingSettings
 from coord.core.state.znodes.acl import open_entry
 from coord.core.status import DurationStatistics, HistoryCopy, HistoryStatus, Part, Role
-from coord.server.configuration.settings import Settings
-from coord.server.configuration.warnings import implausible_settings
 from coord.testing.local.cluster import running
 from coord.testing.local.ports import free_ports
 from coord_client import Create
@@ -186,17 +183,6 @@ def test_only_a_distant_voter_needs_a_longer_election_timeout(part: Part, verdic
     found = verdicts(list(check_servers([probe(1, members=members, election_timeout_ms=500.0)])))
 
     assert found["round trips"] is verdict
-
-
-def test_each_advice_to_raise_the_election_timeout_limits_the_step() -> None:
-    members = {number: replace(known, round_trip_ms=300.0) for number, known in statuses.LEADER.members.items()}
-    warnings = implausible_settings(Settings(timing=TimingSettings(election=0.01)))
-    findings = list(check_servers([probe(1, members=members, election_timeout_ms=10.0, setting_warnings=warnings)]))
-    findings.append(evaluate_syncs("syncs", 0.1, machine.STALLED_SYNC_MS))
-
-    remedies = [each.remedy for each in findings if "timing.election" in each.remedy]
-
-    assert ["at most a factor of two" in remedy for remedy in remedies] == [True] * 3
 
 
 def test_leaderless_member_beside_a_healthy_quorum_is_sent_to_its_log() -> None:

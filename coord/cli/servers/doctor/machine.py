@@ -12,7 +12,6 @@ from coord.cli.servers.doctor.findings import Finding, bad, ok, unknown, warn
 from coord.platform.cores import usable_cores
 from coord.platform.descriptors import max_file_descriptors
 from coord.platform.files import find_file_system, reserve, sync_data
-from coord.server.configuration.warnings import ELECTION_CHANGE_RULE
 
 # Each client connection takes one descriptor, so the usual limit of 1024 is reached early.
 FEW_DESCRIPTORS: Final = 4096
@@ -138,7 +137,7 @@ def evaluate_syncs(what: str, p50: float, p99: float) -> Finding:
         return bad(
             "disk",
             f"{message}: a sync of this length on the leader can cause an election",
-            f"give the log a disk of its own, or raise timing.election on all members; {ELECTION_CHANGE_RULE}",
+            "give the log a disk of its own, or raise timing.election on all members",
         )
     return evaluate_median_sync("disk", message, p50)
 

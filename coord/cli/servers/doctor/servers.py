@@ -33,7 +33,6 @@ from coord.cli.servers.doctor.machine import evaluate_median_sync
 from coord.cli.servers.doctor.security import check_security
 from coord.core.state.znodes.quotas import NEARLY_FULL
 from coord.core.status import HistoryCopy, Part, Role, SecuritySetting, ServerStatus
-from coord.server.configuration.warnings import ELECTION_CHANGE_RULE
 from coord.version import __version__
 from coord_client import Client
 from coord_client._runtime.concurrency import for_each
@@ -392,7 +391,7 @@ def _check_round_trips(leader: ServerStatus) -> Iterator[Finding]:
             "round trips",
             f"{message}: with timing.election = {leader.election_timeout_ms:g}ms, a delay can cause an election",
             "if the round trip stays so long, set timing.heartbeat to it, timing.election to 5 times it, and"
-            f" timing.min_session to 20 times it, on all members; {ELECTION_CHANGE_RULE}",
+            " timing.min_session to 20 times it, on all members",
         )
     else:
         yield ok("round trips", message)
