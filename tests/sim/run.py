@@ -78,6 +78,7 @@ from tests.sim.workloads.chains import carry_registers_over, chain_end, chain_sp
 from tests.sim.workloads.interruptions import interruptions
 from tests.sim.workloads.leader_reads import leader_reads
 from tests.sim.workloads.pipelines import pipelines
+from tests.sim.workloads.recent_reads import recent_reads
 from tests.sim.workloads.registers import register
 from tests.sim.workloads.session import CheckedSession
 from tests.sim.workloads.world import WorkloadWorld
@@ -91,7 +92,7 @@ WORKLOADS: dict[str, Workload] = {
     one.__name__: one
     for one in (
         *(register, queue, pair, watch, probe, ephemeral, pipelines, bulk, elements, policies),
-        *(chain_spread, chain_switch, interruptions, leader_reads),
+        *(chain_spread, chain_switch, interruptions, leader_reads, recent_reads),
     )
 }
 
@@ -336,10 +337,10 @@ class Simulation:
 
     def _begin(self, number: int, name: str, workload: Workload | None = None) -> None:
         """Start a client with one of `PROGRAMS`, or with this workload."""
-        is_balanced = name not in ("probe", "leader_reads", "operator", "newcomer") and number % 5 == 0
+        is_balanced = name not in ("probe", "leader_reads", "recent_reads", "operator", "newcomer") and number % 5 == 0
         resolve = self._balance if is_balanced else self.cluster.member_at
         profile, host = self.profile, self.cluster.simulated.add_host(number, self.scheduler, resolve)
-        has_one_server = name in ("probe", "leader_reads") or (
+        has_one_server = name in ("probe", "leader_reads", "recent_reads") or (
             name not in ("operator", "newcomer") and self.rng.random() < 0.2
         )
         servers = profile.members + (2 if self._has_moves else 0)

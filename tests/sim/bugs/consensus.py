@@ -17,11 +17,12 @@ from coord.core.raft.log import Log
 from coord.core.raft.messages import VoteReply
 from coord.core.raft.quorum import agreed
 from coord.core.raft.reads import ForwardedReads, ReadRounds
-from coord.core.raft.types import Round
+from coord.core.raft.types import Index, Round
 from coord.core.replica.handlers.freshness import FreshnessRequests, check_leader
 from coord.core.state.subtrees.policies import Policies
 from tests.sim import scenarios
 from tests.sim.bugs.registry import Stop, bug
+from tests.sim.workloads.recent_reads import AGE_IS_A_BOUND
 
 # -- promises
 
@@ -302,13 +303,25 @@ def leader_read_trusts_the_role(patch: pytest.MonkeyPatch) -> None:
 
     def check(self: FreshnessRequests, request: Request, reply: Reply) -> None:
         leader = check_leader(self._raft, self._machine)
-        encode = partial(self._encode_reply, -1)
+        encode = partial(self._encode_age, 0)
         if leader.sent_durable_index > self._machine.applied_index:
             reply.answer_when_current(encode)
         else:
             reply.answer(encode)
 
     patch.setattr(FreshnessRequests, "_check", check)
+
+
+@bug(scenarios.DELAYED_APPENDS, AGE_IS_A_BOUND)
+def age_counts_from_the_arrival_of_a_message(patch: pytest.MonkeyPatch) -> None:
+    """The message may have waited in the network, or for a paused process."""
+    on_probed = FreshnessRequests._on_probed
+
+    def count_from_now(self: FreshnessRequests, started_at: float, index: Index) -> None:
+        on_probed(self, started_at, index)
+        self._current_at = self._clock.now
+
+    patch.setattr(FreshnessRequests, "_on_probed", count_from_now)
 
 
 @bug(scenarios.DISTANT_REGISTERS, "linearizability", is_slow=True)

@@ -139,6 +139,9 @@ SLOW_LINK_SCALES = (1, 16, 16, 16)
 LEADER_READS_SHARE = 0.4
 """Share of the seeds with the workload `probe` in which `leader_reads` takes its place."""
 
+RECENT_READS_SHARE = 0.3
+"""Share of the seeds with the workload `probe` that also get the workload `recent_reads`."""
+
 AUDIT_SHARE = 0.3
 """Share of the seeds `WITH_PIPELINES` with an audit log."""
 
@@ -241,7 +244,7 @@ def draw(seed: int, duration: float, rng: Random) -> tuple[Profile, list[Fault]]
         return draw_liveness(seed, duration, rng)
     profile, faults = _draw_by_kind(seed, duration, rng)
     profile, faults = _add_recipe_limits(_add_limits(profile, rng)), _add_subtree_faults(profile, faults, rng)
-    profile = _add_leader_reads(profile)
+    profile = _add_leader_reads(_add_recent_reads(profile))
     if seed % 11 in WITH_INTERRUPTIONS:
         profile = _add_interruptions(profile, rng)
     return (_add_pipelines(profile, rng) if seed % 40 in WITH_PIPELINES else profile), faults
@@ -353,6 +356,13 @@ def _add_leader_reads(profile: Profile) -> Profile:
     if rng.random() >= LEADER_READS_SHARE:
         return profile
     return replace(profile, workloads=tuple("leader_reads" if name == "probe" else name for name in profile.workloads))
+
+
+def _add_recent_reads(profile: Profile) -> Profile:
+    rng = Random(f"recent reads {profile.seed}")  # a separate generator, so that other runs do not change
+    if "probe" not in profile.workloads or rng.random() >= RECENT_READS_SHARE:
+        return profile
+    return replace(profile, workloads=(*profile.workloads, "recent_reads"))
 
 
 def _add_pipelines(profile: Profile, rng: Random) -> Profile:
