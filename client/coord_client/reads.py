@@ -65,9 +65,9 @@ class Answer(NamedTuple, Generic[T]):
     """Last zxid that the server had applied."""
 
     age_ms: int | None
-    """Age of the server's state: milliseconds since the server last knew that it had all committed writes. None if the
-    server has not heard from a leader since its start. While a leader is being replaced, the real age can be up to two
-    election timeouts higher."""
+    """Upper bound for the age of the server's state, in milliseconds: the result includes all writes that were
+    acknowledged more than that long before the call. None if no leader has confirmed the state since the server
+    started."""
 
     server: int
     """Member id of the server."""
