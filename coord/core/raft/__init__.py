@@ -85,6 +85,16 @@ not know to be committed, the cluster may need it as the leader to complete that
 without knowing it yet. That is safe only if the member has lost no data. A member that has lost data must know of the
 loss (`recovery`).
 
+Backlog
+-------
+A member can store the log much faster than it can apply it. As the leader, it could serve no write until it has applied
+all entries. The driver therefore sets `Raft.has_backlog` while committed entries wait to be applied. Such a member
+
+* declines a transfer of the leadership, so that the leader asks another successor, or the same one again;
+* delays its candidacy until it has no backlog, but by at most one election timeout, because it may be the only member
+  that can win;
+* offers the leadership to the other voters if it wins with a backlog. They get its log, and can take over.
+
 Glossary
 --------
 entry batch     entries proposed together: the unit of the log, of messages and of the disk (`EntryBatch`; variables are

@@ -80,9 +80,9 @@ class MemberRequests(Subsystem):
                 Code.CHANGE_REFUSED, f"member {target} is not a voter and cannot lead; the other voters are: {listed}"
             )
 
-        successor = MemberId(target) or leader.best_successor(raft)
-        announced = None if successor is None else self._machine.members.announced.get(successor)
-        if announced is not None and announced.avoids_leadership and not raft.config.avoids_leadership:
+        successors = [MemberId(target)] if target else leader.rank_successors(raft)
+        if successors and not self._may_succeed(successors[0]):
+            successor = successors[0]
             remedy = "choose another member" if target else "no other voter is available: start one"
             raise RequestRefused(
                 Code.CHANGE_REFUSED,
@@ -90,8 +90,15 @@ class MemberRequests(Subsystem):
                 f" {remedy}, or restart member {successor} without the setting `avoid_leadership`",
             )
 
-        raft.transfer_leadership(raft.now, successor)
+        if successors:
+            alternatives = [member for member in successors[1:] if self._may_succeed(member)]
+            raft.transfer_leadership(raft.now, successors[0], alternatives)
         reply.succeed()
+
+    def _may_succeed(self, member: MemberId) -> bool:
+        """Return False for a member that avoids the leadership, unless this leader avoids it too."""
+        announced = self._machine.members.announced.get(member)
+        return announced is None or not announced.avoids_leadership or self._raft.config.avoids_leadership
 
     # ZooKeeper's request
 

@@ -355,8 +355,8 @@ class MembershipChanges:
 
         assert self._raft.member not in target.voters, "a leader that stays completes the change itself"
         self._leadership_transfers += 1
-        best = max(staying, key=Progress.rank_as_successor)
-        self._raft.transfer_leadership(now, best.member)
+        best, *others = sorted(staying, key=Progress.rank_as_successor, reverse=True)
+        self._raft.transfer_leadership(now, best.member, [peer.member for peer in others])
         return True
 
 

@@ -45,13 +45,13 @@ class Successors(Subsystem):
         if not raft.config.avoids_leadership:
             return
 
-        successor = self._ready_successor()
-        if successor is None:
+        successors = self._find_ready_successors()
+        if not successors:
             # A successor must stay ready for an election timeout. It may be the previous leader, which is stopping.
             self._hand_over_at = max(self._hand_over_at, now + self._timeout)
         elif now >= self._hand_over_at:
             self._hand_over_at = now + RETRY_PAUSE * self._timeout
-            raft.transfer_leadership(now, successor)
+            raft.transfer_leadership(now, successors[0], successors[1:])
 
     def _mark_preferred(self, leader: Leader, now: float) -> None:
         """Prefer the members that do not avoid the leadership, that answer, and that keep up with the log."""
@@ -71,14 +71,13 @@ class Successors(Subsystem):
                 and peer.match_index >= max(self._due_index, leader.term_start)
             )
 
-    def _ready_successor(self) -> MemberId | None:
-        """Return the preferred voter to which this member could hand over now; None if there is no such voter.
+    def _find_ready_successors(self) -> list[MemberId]:
+        """Return the preferred voters to which this member could hand over now, the best successor first.
 
         No voter is ready during a change of the members, because the change may remove that voter.
         """
         raft = self._raft
         leader = raft.role
         if not isinstance(leader, Leader) or not raft.can_propose or self._machine.members.target is not None:
-            return None
-        successor = leader.best_successor(raft)
-        return successor if successor is not None and leader.progress[successor].is_preferred else None
+            return []
+        return [member for member in leader.rank_successors(raft) if leader.progress[member].is_preferred]
