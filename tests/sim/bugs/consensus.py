@@ -294,7 +294,7 @@ def synced_read_joins_the_round_under_way(patch: pytest.MonkeyPatch) -> None:
 def isolated_leader_answers_reads(patch: pytest.MonkeyPatch) -> None:
     """The leader waits for no round, and does not step down, so its clients miss the writes of the next leader."""
     patch.setattr(Leader, "_confirmed_round", lambda self: self.round)
-    patch.setattr("coord.core.raft.leader._contact", lambda peer: float("inf"))
+    patch.setattr("coord.core.raft.leader._active_at", lambda peer: float("inf"))
 
 
 @bug(scenarios.DEPOSED_LEADER, "a read at the leader is linearizable")
