@@ -47,8 +47,6 @@ mtype = {
     reply_counts_if_intact,           /* `quorum.agreed_if_intact` */
     pre_vote_finds_an_unused_term,    /* `server.Raft._on_request_pre_vote` */
     new_link_closes_the_old_link,     /* `coord.server.network.peers.PeerSockets.adopt_peer` */
-    leader_forgets_old_replies,       /* `leader.Leader._recover` */
-    leader_ignores_late_replies,      /* `leader.Leader.on_append_reply` */
     recovery_has_a_barrier,           /* `leader.Leader.on_recovering`, reason 1 in `recovery` */
     recovery_waits_for_a_quorum,      /* `leader.Leader._continue_recovery`, reasons 2 and 3 in `recovery` */
     lost_leader_has_a_barrier,        /* `leader.Leader._continue_own_recovery` */
@@ -322,7 +320,7 @@ inline on_recovering() {  /* `leader.Leader.on_recovering`, `leader.Leader._reco
     if
     :: message.incarnation > peer.incarnation || !peer.recovers && message.incarnation == peer.incarnation ->
         start_round();
-        WHEN(RULE(leader_forgets_old_replies)) peer.match_index = 0; peer.acked_round = 0 END;
+        peer.match_index = 0; peer.acked_round = 0;
         peer.recovers = true; peer.incarnation = message.incarnation; peer.since = my.round;
         peer.barrier = LAST_INDEX(my.entries) + RULE(recovery_has_a_barrier)
     :: else
@@ -331,7 +329,7 @@ inline on_recovering() {  /* `leader.Leader.on_recovering`, `leader.Leader._reco
 }
 
 inline on_append_reply() {  /* `leader.Leader.on_append_reply` */
-    WHEN(REQUIRE(leader_ignores_late_replies, message.round >= peer.since))
+    WHEN(message.round >= peer.since)
         WHEN(READ || !RULE(recovery_has_a_barrier)) peer.acked_round = MAX(peer.acked_round, message.round) END;
         /* The leader compares match_index only with indexes of its own term, so lower values need no states. */
         WHEN(REQUIRE(leader_commits_its_term, message.index >= my.term_start))
