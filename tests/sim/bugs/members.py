@@ -137,7 +137,7 @@ def change_that_was_given_up_stays(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Members, "give_up", lambda self, index, reason: None)
 
 
-@bug(scenarios.VOTERS_JOIN, "durable commits")
+@bug(scenarios.SLOW_VOTERS_JOIN, "durable commits")
 def outgoing_voters_alone_decide(patch: pytest.MonkeyPatch) -> None:
     """During a change, the new voters are not asked, so both sets can elect a leader."""
     patch.setattr(Configuration, "majorities", property(lambda self: (self.outgoing or self.voters,)))
