@@ -26,6 +26,7 @@ from coord.server.storage.errors import CorruptIdentity, ForeignMember, NewerFor
 from coord.server.storage.files import Files, ReadableFiles, begin_draft, finish_draft
 from coord.server.storage.records import FORMAT
 from coord.server.storage.snapshot_files import SNAPSHOTS_NAME
+from coord.server.storage.snapshot_format import Head
 
 IDENTITY_NAME = "identity.json"
 MAX_IDENTITY_BYTES = 4096  # an identity file has about 200 bytes; a file above this limit is invalid
@@ -77,6 +78,13 @@ def read_own_identity(files: ReadableFiles, member: MemberId) -> Identity | None
     if identity is not None and identity.member != member:
         raise ForeignMember(files.directory, identity.member, member)
     return identity
+
+
+def find_cluster(identity: Identity | None, snapshot: Head | None) -> int:
+    """Return the id of a directory's cluster by its identity, or else by its newest snapshot; 0 if neither has it."""
+    if identity is not None and identity.cluster:
+        return identity.cluster
+    return 0 if snapshot is None else snapshot.cluster
 
 
 def write_identity(files: Files, identity: Identity, *, is_unused: bool = False) -> None:

@@ -19,6 +19,9 @@ LOG_HASH_BYTES = 16
 SEGMENT_NAME = re.compile(r"\d{10}\.wal")
 EMPTY_LOG_HASH = bytes(LOG_HASH_BYTES)
 
+CLUSTER_KEY = b"cluster"
+"""Key of the local value with which a log names its cluster. A release that does not know the key only copies it."""
+
 BATCH_HEAD = Struct(">4sIQQ16s")  # magic, check, number, length of the records, log hash before the first record
 BATCH_FIELDS = Struct(">QQ16s")  # BATCH_HEAD after its check
 RECORD_HEAD = Struct(">IB3xIIQQ16s")  # check, kind, length of the data, count, first, term, log hash
@@ -188,6 +191,11 @@ def encode_value(key: bytes, value: bytes, log_hash: bytes) -> bytes:
     """Return the VALUE record, head and data, that stores one of the member's local values."""
     data = key + value
     return encode_record(RecordKind.VALUE, data, log_hash, count=len(key))[0] + data
+
+
+def name_cluster(cluster: int) -> dict[bytes, bytes]:
+    """Return the local value with which a log names its cluster."""
+    return {CLUSTER_KEY: cluster.to_bytes(8, "big")}
 
 
 def set_value(values: dict[bytes, bytes], key: bytes, value: bytes) -> None:

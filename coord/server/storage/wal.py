@@ -36,7 +36,7 @@ All numbers are big-endian. Each segment's first record is SEGMENT, so that segm
 the log may begin with any of them: the earlier segments are removed when snapshots contain all their entries.
 TRUNCATION removes every entry batch that starts at `first` or later. RESTART removes all entry batches: the log
 continues after a snapshot from another member. VALUE records hold the member's local values, which are not replicated;
-each segment begins with a copy of all current values.
+each segment begins with a copy of all current values. One of them is the id of the cluster (`CLUSTER_KEY`).
 
 *Hash chain.* H_i = SHA-256(H_{i-1} ‖ head without check and log hash ‖ data), truncated to 128 bits; H_0 is zero. The
 hash of each record includes the entry batches before it. But only entry batches advance the log hash, and TRUNCATION
