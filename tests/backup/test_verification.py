@@ -13,6 +13,7 @@ from coord.core.raft.types import Integrity
 from coord.server.storage.errors import DamagedDirectory, DamagedFile, StorageError
 from coord.server.storage.files import RealFiles
 from coord.server.storage.history_files import HISTORY_NAME
+from coord.server.storage.log_end import LOG_END_NAME
 from tests.backup.building import OldCluster
 from tests.server.storage.building import open_store
 from tests.server.storage.lives import set_integrity
@@ -37,7 +38,7 @@ def test_changed_byte_is_found(build: Callable[[Path], Path], tmp_path: Path) ->
     assert "up to zxid 44, " in verify(path)
     rng = Random(1)
     for file in sorted(tmp_path.rglob("*")):
-        if not file.is_file() or file.resolve().name == "lock":
+        if not file.is_file() or file.resolve().name == "lock" or LOG_END_NAME.fullmatch(file.name):
             continue
         content = file.read_bytes()
         used = len(content.rstrip(b"\0"))

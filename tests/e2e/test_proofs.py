@@ -14,6 +14,7 @@ from coord.core.proofs import LogHead
 from coord.core.raft.ready import Persist
 from coord.core.raft.types import MemberId
 from coord.server.storage.files import RealFiles
+from coord.server.storage.log_end import record_log_end
 from coord.server.storage.records import segment_name
 from coord.server.storage.recovery import Recovered, recover
 from coord.server.storage.wal import SEGMENT_BYTES, Wal
@@ -68,7 +69,9 @@ def rewrite_log(directory: Path) -> None:
     assert batches != found.batches
     for sequence, _ in found.segments:
         files.remove(segment_name(sequence))
-    Wal(files, MemberId(1), Recovered()).write([Persist(0, found.hard_state, None, batches)])
+    wal = Wal(files, MemberId(1), Recovered())
+    wal.write([Persist(0, found.hard_state, None, batches)])
+    record_log_end(files, wal.end)
     files.close()
 
 

@@ -78,6 +78,7 @@ from coord.core.raft.ready import Persist
 from coord.core.raft.types import HardState, Index, LogId, MemberId, Term
 from coord.server.storage.files import Files
 from coord.server.storage.hash_chain import EMPTY_SUMMARY, LogSummary
+from coord.server.storage.log_end import LogEnd
 from coord.server.storage.records import (
     BATCH_HEAD,
     FORMAT,
@@ -158,6 +159,11 @@ class Wal:
         """Whether the disk has at least a segment of free space; see "Full disk"."""
         self._unchecked_bytes = ROOM_CHECK_BYTES
         """Bytes written since `has_room` was computed."""
+
+    @property
+    def end(self) -> LogEnd:
+        """Place after the last batch."""
+        return LogEnd(self._sequence, self._next_batch_number)
 
     def start(self) -> None:
         """Truncate a torn batch, and make the recovered log durable; see "One batch at a time". Must be called once,
