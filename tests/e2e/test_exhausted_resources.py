@@ -43,7 +43,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Served]:
     command = [
         *("sh", "-c", 'ulimit -n 600; exec "$@"', "sh"),
         *(sys.executable, "-m", "coord", "serve", "--data", str(directory / "data"), "--four-letter-words", "*"),
-        *("--client", client, "--peer", peer, "--http", http, "--snapshot-log-bytes", "1000000"),
+        *("--client", client, "--members", f"1={peer}", "--http", http, "--snapshot-log-bytes", "1000000"),
     ]
     with serving(command, client, directory) as process:
         yield Served(client, peer, http, process, directory / "log")

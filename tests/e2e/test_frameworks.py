@@ -254,7 +254,7 @@ def test_web_application_starts_without_coord_and_then_has_one_leader(
 
     with running(command.format(listener.fileno()), listener.fileno()) as wait_until:
         assert "served" in post(listener, "/")
-        with running(f"coord serve --client 127.0.0.1:{port} --peer 127.0.0.1:{peer_port}"):
+        with running(f"coord serve --client 127.0.0.1:{port} --members 1=127.0.0.1:{peer_port}"):
             with connect(f"127.0.0.1:{port}", connect_timeout=TEST_TIMEOUT) as client:
                 wait_until(lambda: len(client.election("/web/reminders").candidates()) == 2 and bool(leaders()))
             (first,) = leaders()

@@ -8,7 +8,7 @@ from coord.core.raft.membership import Configuration
 from coord.core.raft.types import MemberId
 from coord.server.configuration.settings import ConfigError, Settings
 from coord.server.storage.errors import StorageError
-from coord.server.storage.files import StoppedFiles
+from coord.server.storage.files import ReadableFiles, StoppedFiles
 from coord.server.storage.identity import read_identity
 
 
@@ -18,6 +18,24 @@ def stored_member(data: Path) -> MemberId | None:
         if (identity := read_identity(StoppedFiles(str(data)))) is not None:
             return identity.member
     return None
+
+
+def refuse_member_without_cluster(settings: Settings, files: ReadableFiles) -> None:
+    """Raise `ConfigError` if a server that listens for other members would found a cluster of its own by default.
+
+    Such settings usually belong to a member that has got a new disk.
+    """
+    if settings.peer is None or settings.members or settings.join is not None:
+        return
+    try:
+        identity = read_identity(files)
+    except (StorageError, OSError):
+        return  # the server reports such an error when it opens the directory
+    if identity is None or not identity.cluster:
+        raise ConfigError(
+            f"peer = {str(settings.peer)!r}: {files.directory} belongs to no cluster, so this server would serve an"
+            " empty tree beside the other members: give --members or --join, or leave out --peer for a single server"
+        )
 
 
 def check_stored_members(settings: Settings, stored: Configuration) -> None:

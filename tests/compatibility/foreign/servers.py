@@ -45,7 +45,7 @@ def coord(directory: Path) -> Iterator[str]:
     digest.write_text(SUPER_DIGEST)
     command = [
         *(sys.executable, "-m", "coord", "serve", "--data", str(directory / "data")),
-        *("--id", "1", "--client", address, "--advertise-client", address, "--peer", f"{LOOPBACK}:{peer}"),
+        *("--id", "1", "--client", address, "--advertise-client", address, "--members", f"1={LOOPBACK}:{peer}"),
         *("--reconfig", "--super-digest-file", str(digest)),
         *("--max-session", "40"),  # ZooKeeper's default with its default tick
     ]

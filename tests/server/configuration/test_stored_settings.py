@@ -11,8 +11,9 @@ from coord.cli.servers.serve import resolve_settings
 from coord.core.raft.types import LogId, MemberId
 from coord.server.configuration.settings import ConfigError, Settings
 from coord.server.configuration.stored import check_stored_members
-from coord.server.server import serve
+from coord.server.server import check_start, serve
 from coord.server.storage.files import RealFiles
+from coord.server.storage.store import Store
 from coord.testing.local.ports import LOOPBACK
 from coord_protocol.address import Address
 from tests.backup.building import BOOTSTRAP_MS
@@ -65,6 +66,28 @@ async def test_restored_member_does_not_serve_without_its_list(tmp_path: Path) -
 
     with pytest.raises(ConfigError, match="belongs to a member of a cluster"):
         await serve(Settings(id=2, data=tmp_path, client=Address(LOOPBACK, 0)), lambda _: trio.sleep(0))
+
+
+@pytest.mark.parametrize("has_started", [False, True], ids=["empty", "stopped before it met its cluster"])
+async def test_member_without_data_does_not_become_a_single_server(tmp_path: Path, has_started: bool) -> None:
+    if has_started:
+        Store.open(RealFiles(str(tmp_path)), MEMBER).close()
+    before = sorted(tmp_path.rglob("*"))
+    settings = Settings(id=2, data=tmp_path, client=Address(LOOPBACK, 0), peer=Address(LOOPBACK, 0))
+
+    with pytest.raises(ConfigError, match="--members or --join"):
+        await check_start(settings)
+    with pytest.raises(ConfigError, match="--members or --join"):
+        await serve(settings, lambda _: trio.sleep(0))
+
+    assert sorted(tmp_path.rglob("*")) == before
+
+
+async def test_single_server_with_data_may_have_a_peer_address(tmp_path: Path) -> None:
+    bootstrapped(tmp_path, member_of({2: ""}))
+    settings = Settings(id=2, data=tmp_path, client=Address(LOOPBACK, 0), peer=Address(LOOPBACK, 0))
+
+    await serve(settings, lambda _: trio.sleep(0))
 
 
 @pytest.mark.parametrize(
