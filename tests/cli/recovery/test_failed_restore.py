@@ -81,6 +81,18 @@ def test_restore_that_fails_while_it_writes_can_be_repeated(max_file_kib: int) -
     assert_refused_until_restored()
 
 
+@pytest.mark.parametrize("step", ["bootstrap.load", "restore.policy_warnings"], ids=["final check", "last output"])
+def test_restore_that_is_interrupted_after_its_last_write_can_be_repeated(step: str) -> None:
+    def interrupt(*arguments: object) -> None:
+        raise KeyboardInterrupt
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(f"coord.cli.recovery.{step}", interrupt)
+        assert run(RESTORE) != 0
+
+    assert_refused_until_restored()
+
+
 @pytest.mark.parametrize("origin", ["server", "restore", "copied into a marked directory"])
 def test_refused_command_changes_no_data_directory(origin: str) -> None:
     if origin == "restore":
