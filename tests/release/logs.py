@@ -8,6 +8,7 @@ import subprocess
 import sys
 from collections import defaultdict
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any, Final
 
 import msgspec
@@ -17,7 +18,6 @@ from coord.core.raft.types import EntryBatch, MemberId
 from coord.core.state.log.origins import Origin
 from coord.core.state.machine import Machine
 from coord.core.state.znodes.watches import Watches
-from tests.release import LOGS
 
 RECORDED_TESTS: Final = ("tests/core/state", "tests/core/features", "tests/core/frontend", "tests/core/replica")
 
@@ -28,15 +28,15 @@ MAX_LOG_BYTES: Final = 10_000
 Log = list[EntryBatch]
 
 
-def read_logs() -> dict[str, list[Log]]:
+def read_logs(path: Path) -> dict[str, list[Log]]:
     """Return the frozen logs, by the name of the test module that has produced them."""
-    return msgspec.msgpack.decode(lzma.decompress(LOGS.read_bytes()), type=dict[str, list[Log]])
+    return msgspec.msgpack.decode(lzma.decompress(path.read_bytes()), type=dict[str, list[Log]])
 
 
-def write_logs() -> None:
+def write_logs(path: Path) -> None:
     """Run the `RECORDED_TESTS`, and freeze their logs."""
     command = [sys.executable, "-m", "pytest", "--quiet", "--numprocesses=0", "-p", __name__, *RECORDED_TESTS]
-    subprocess.run(command, check=True)
+    subprocess.run([*command, f"--frozen-logs={path}"], check=True)
 
 
 def replay(log: Log) -> Iterator[Machine]:
@@ -47,14 +47,19 @@ def replay(log: Log) -> Iterator[Machine]:
         yield machine
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--frozen-logs", type=Path, help="file for the recorded logs")
+
+
 def pytest_configure(config: pytest.Config) -> None:
-    config.pluginmanager.register(_Recorder())
+    config.pluginmanager.register(_Recorder(config.getoption("frozen_logs")))
 
 
 class _Recorder:
     """A plugin for pytest that keeps the longest log of each test."""
 
-    def __init__(self) -> None:
+    def __init__(self, path: Path) -> None:
+        self.path = path
         self.logs: defaultdict[str, list[Log]] = defaultdict(list)
 
     @pytest.fixture(autouse=True)
@@ -80,7 +85,7 @@ class _Recorder:
         """Write the logs. Only now, without the tests' patches, does a replay show which logs stop a server."""
         for module, logs in self.logs.items():
             self.logs[module] = [log for log in logs if _can_be_applied(log)]
-        LOGS.write_bytes(lzma.compress(msgspec.msgpack.encode(self.logs)))
+        self.path.write_bytes(lzma.compress(msgspec.msgpack.encode(self.logs)))
 
 
 def _can_extend(log: Log, batch: EntryBatch) -> bool:

@@ -1,7 +1,7 @@
 """A subtree with each kind of lasting data, and the checks that this data continues to work.
 
-The frozen files contain the result of `write` in the last release. So the checks also fail if the client can no longer
-use the znodes that the recipes of that release have written.
+The frozen files contain the result of `write` in earlier versions. So the checks also fail if the client can no longer
+use the znodes that the recipes of these versions have written.
 """
 
 from contextlib import suppress
