@@ -58,6 +58,9 @@ class AcquireLeaseRequest(Record):
     The contender's data is `owner`. If the contender has to wait, the client sends a `LockStatusRequest` with
     `lease_owner`, and repeats this request after the grant.
 
+    If a recent release by another session may have overtaken this request, the contender stays with the session even
+    if it holds the lock. The client then proceeds as if the contender had to wait.
+
     If the owner already has a lease, the request renews that lease, and deletes the session's own contender. It fails
     with NodeExists if that lease has another number of permits.
     """

@@ -51,6 +51,7 @@ _RULE_CONSTANTS = {
     "coord.core.state.log.commands": "MAX_BLOCK_BYTES MAX_BLOCK_COUNT MAX_FORWARDED_BYTES",
     "coord.core.state.sessions.leases": """EXPIRED_ZNODES_PER_MS LEASE_BYTES MAX_EXPIRED_ZNODES MAX_GRACE_MS
         MAX_IDENTITIES MAX_LEASES_BYTES MAX_SESSIONS_BYTES SMALL_BYTES""",
+    "coord.core.state.sessions.releases": "MAX_DELAY_TIMEOUTS MAX_RELEASES",
     "coord.core.state.sessions.remembered": "MAX_SESSION_BYTES MAX_SESSION_OUTCOMES MAX_TOTAL_BYTES _SHRINKING_SHARES",
     "coord.core.state.subtrees.chain": "START_MS",
     "coord.core.state.subtrees.crdt.delta": "MAX_CLIENTS VERSION_BITS",

@@ -6,6 +6,7 @@ from coord.core.state.cluster.members import ClusterIdentity, Members
 from coord.core.state.log.feature_levels import FIRST_FEATURE_LEVEL
 from coord.core.state.log.origins import LastApplied
 from coord.core.state.sessions.leases import Leases
+from coord.core.state.sessions.releases import Releases
 from coord.core.state.subtrees.chain import Chain
 from coord.core.state.subtrees.merging import Merging
 from coord.core.state.znodes.tree import Tree
@@ -28,4 +29,5 @@ class ReplicatedState:
     chain: Chain = field(default_factory=Chain)
     origins: dict[int, LastApplied] = field(default_factory=dict)
     leases: Leases = field(default_factory=Leases)
+    releases: Releases = field(default_factory=Releases)
     tree: Tree = field(default_factory=Tree)

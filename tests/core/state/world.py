@@ -7,6 +7,7 @@ from typing import Final
 from coord.core.raft.types import EntryBatch, Index, MemberId, Term
 from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
+from coord.core.state.log.feature_levels import LATEST_FEATURE_LEVEL
 from coord.core.state.log.origins import Origin
 from coord.core.state.machine import Machine, OnOutcome
 from coord.core.state.outcomes import Outcome, ignore_outcome
@@ -83,6 +84,10 @@ class MachineWorld:
 
     def do(self, command: bytes) -> Outcome:
         return self.apply(command)[0]
+
+    def raise_level(self, level: int = LATEST_FEATURE_LEVEL) -> None:
+        self.do(make.raise_feature_level(level, [1, 2, 3]))
+        assert self.machine.feature_levels.active == level
 
     def pass_time(self, milliseconds: int) -> None:
         """Advance the lease clock, with an entry of its own."""
