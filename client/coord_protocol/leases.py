@@ -12,6 +12,9 @@ raises the contender's version, so that earlier fences fail.
 The lease ends when its TTL has passed, or when its contender is deleted or taken over. The same log entry deletes its
 keys.
 
+After a restore, a lease has a new contender and no keys. Until its owner acquires it again, all requests except
+acquireLease and releaseLease fail with NoLease.
+
 Each request needs READ, CREATE and DELETE on the lock, and READ and WRITE on the lease's contender.
 """
 

@@ -133,6 +133,8 @@ def _impossible_leases(machine: Machine) -> Iterator[str]:
             yield f"the lease {lease.id:#x} does not own its contender"
         if not lease.is_session and leases.by_owner[lease.lock, lease.name] is not lease:
             yield f"the lease {lease.id:#x} has the same lock and owner as another lease"
+        if not 0 <= lease.former_token <= machine.applied_index:
+            yield f"the lease {lease.id:#x} had a token that was never granted"
     for session in leases.imported:
         if leases.session(session) is None:
             yield f"the imported session {session:#x} does not exist"
@@ -167,8 +169,8 @@ class _Validation:
         while paths:
             path = paths.pop()
             znode = self._znodes[path]
-            if znode.owner and znode.owner not in self._machine.leases.imported and path not in SYSTEM_PATHS:
-                continue  # the znode is deleted with its owner before the new cluster starts
+            if znode.owner and not self._may_outlive_restore(path, znode.owner):
+                continue
             if not is_valid_path(path):
                 self._drop_subtree(path, _INVALID_PATH, _COPY_ELSEWHERE)
                 continue
@@ -178,6 +180,11 @@ class _Validation:
             if len(znode.data or b"") > LARGEST_FRAME_BYTES:
                 reason = f"no request can carry more than {LARGEST_FRAME_BYTES:,} bytes"
                 self._drop_data(path, reason, "divide the data among several znodes")
+
+    def _may_outlive_restore(self, path: str, owner: int) -> bool:
+        """Return False if an ephemeral znode is deleted without a trace before the new cluster starts."""
+        leases = self._machine.leases
+        return owner in leases.imported or path == leases.table[owner].contender or path in SYSTEM_PATHS
 
     def _restrict_acl(self, path: str) -> None:
         """Drop the invalid and surplus entries of a znode's ACL. If none is left, only operators have access."""

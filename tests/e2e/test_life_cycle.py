@@ -314,7 +314,8 @@ async def leasing(life: Life) -> None:
             await lease.renew(ttl=3600)
     assert (await life.client.exists(key) is not None) == life.event.keeps_grants
     await life.wait_for("repair")
-    assert await lease.release() == life.event.keeps_grants
+    is_restored = ClusterReset in life.event.errors
+    assert await lease.release() == (life.event.keeps_grants or is_restored)
     assert await rival.acquire(ttl=3600) > token
 
 

@@ -27,10 +27,10 @@ class StateDigest:
         self._sum = 0
         self._add(rest)
 
-    def add_lease(self, row: Sequence[object], znodes: Sequence[str]) -> None:
+    def add_lease(self, row: Sequence[object], znodes: Sequence[str], former_token: int) -> None:
         """Add a session or lease. `row` has its fields, and `znodes` has the paths of its znodes in the order of their
         creation."""
-        self._add((*row, znodes))
+        self._add((*row, znodes, former_token) if former_token else (*row, znodes))
 
     def add_znode(self, path: str, znode: Znode) -> None:
         self._add(
