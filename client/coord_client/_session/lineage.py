@@ -5,6 +5,9 @@ back keeps the id, but has lower zxids. The session compares both numbers before
 continue its `Lineage`, the session marks that lineage as lost, expires, and begins a new lineage. A server of another
 cluster may simply be in the list by mistake, so the client skips such a server until the session's deadline.
 
+A single server that starts on a copy of its data directory skips a range of zxids, a *gap*, and reports a new id. The
+lineage continues under that id if the client has seen no zxid of the gap.
+
 When a lineage is lost, pending requests raise `ExpiredByReset`. Some code retries after that error, or keeps what it
 has read while it sends no requests. Such code remembers the `Lineage` in which it has read its data, and sends its
 requests within `Lineage.pinned`.
@@ -18,6 +21,7 @@ from contextvars import ContextVar
 from typing import Final
 
 from coord_protocol.errors import ClusterReset, SessionExpired
+from coord_protocol.extensions import ZxidGap
 
 NO_CLUSTER: Final = 0
 """Cluster id of ZooKeeper, which reports none."""
@@ -42,12 +46,21 @@ class Lineage:
         """Id of the cluster; None before the first connection."""
         self.zxid = 0
         """Highest zxid that the client has seen, in any session."""
+        self._gaps: tuple[ZxidGap, ...] = ()
         self.lost_because: str | None = None
         """Description of the change; None while the servers continue this lineage."""
 
     @property
     def is_lost(self) -> bool:
         return self.lost_because is not None
+
+    def cross_gaps(self, cluster: int, gaps: tuple[ZxidGap, ...]) -> None:
+        """Take a server's id and gaps, if the server has all writes of this lineage."""
+        is_before_gap = any(gap.cluster == self.cluster and self.zxid <= gap.after for gap in gaps)
+        if is_before_gap:
+            self.cluster = cluster
+        if self.cluster in (None, cluster):
+            self._gaps = gaps
 
     def find_contradiction(self, cluster: int, zxid: int | None) -> str | None:
         """Return why a server does not continue this lineage, or None. `zxid` is None if the server may lag behind."""
@@ -76,14 +89,25 @@ class Lineage:
         """Return a number that stands for `zxid` only in this cluster."""
         if not self.cluster:  # ZooKeeper, or no connection yet
             return zxid
-        cluster_offset = self.cluster % (FIRST_POSITION // 2)
-        return FIRST_POSITION + cluster_offset + zxid
+        return _first_position_of(self.cluster) + zxid
 
     def to_zxid(self, position: int) -> int:
-        """Return the zxid for a position or a plain zxid. A position of another cluster is out of range."""
+        """Return the zxid for a position or a plain zxid. A position of another cluster, or in a gap, is out of
+        range."""
         if position < FIRST_POSITION:
             return position
-        return position - self.position(0)
+        for gap in self._gaps:
+            earlier_zxid = position - _first_position_of(gap.cluster)
+            if 0 <= earlier_zxid < gap.before:
+                return earlier_zxid if earlier_zxid <= gap.after else -1
+
+        zxid = position - self.position(0)
+        is_skipped = any(gap.after < zxid < gap.before for gap in self._gaps)
+        return -1 if is_skipped else zxid
+
+
+def _first_position_of(cluster: int) -> int:
+    return FIRST_POSITION + cluster % (FIRST_POSITION // 2)
 
 
 def require_pinned_lineages() -> None:
