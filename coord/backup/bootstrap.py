@@ -15,15 +15,12 @@ from coord.core.state.log.origins import Origin
 from coord.core.state.machine import Machine
 from coord.core.state.outcomes import ignore_outcome
 from coord.core.state.restore import NoCluster, RestoredCluster, restore_cluster
-from coord.core.state.snapshots import DamagedState, Loader, freeze
+from coord.core.state.snapshots import DamagedState, Loader, encode_state
 from coord.core.state.znodes.watches import Watches
 from coord.server.storage.bootstrap import bootstrap_directory
 from coord.server.storage.files import Files
 from coord.server.storage.identity import Identity
 from coord.server.storage.wal import SEGMENT_BYTES
-
-PIECE_ZNODES = 1500
-PIECE_BYTES = 256 * 1024  # limits of a piece, the same as in servers
 
 _NO_ORIGIN = Origin(MemberId(0), 0)
 
@@ -135,11 +132,5 @@ def bootstrap_member(
     except NoCluster as error:
         raise BootstrapError(f"{error}: there is no state to restore; start new members on empty directories") from None
     identity = Identity(new.member, restored.cluster.id, incarnation=0, directory=new.directory)
-    bootstrap_directory(files, identity, restored.log_id, restored.log_hash, _encode_pieces(machine), segment_bytes)
+    bootstrap_directory(files, identity, restored.log_id, restored.log_hash, encode_state(machine), segment_bytes)
     return restored
-
-
-def _encode_pieces(machine: Machine) -> Iterator[bytes]:
-    frozen = freeze(machine)
-    while (piece := frozen.next_piece(PIECE_ZNODES, PIECE_BYTES)) is not None:
-        yield piece

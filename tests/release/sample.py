@@ -131,6 +131,12 @@ async def check_leases(client: Client, root: str) -> None:
     assert {"leased", "expiring"} <= set(await client.get_children(root))
 
 
+async def check_restored_leases(client: Client, root: str) -> None:
+    """The frozen lease ends by the wall clock, so only its owner is sure to get the lock."""
+    token = await client.lock(f"{root}/reserved", timeout=0).lease(root).acquire(ttl=60)
+    assert token > int((await client.get(f"{root}/token")).data)
+
+
 async def check_history(client: Client, root: str) -> None:
     created = (await client.get(f"{root}/config")).stat.czxid
     assert (await Admin(client).history.read(f"{root}/config", at=created))[f"{root}/config"].data == b"first"

@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, field
 
+from coord.core.state.cluster.gaps import Gaps
 from coord.core.state.cluster.members import ClusterIdentity, Members
 from coord.core.state.log.feature_levels import FIRST_FEATURE_LEVEL
 from coord.core.state.log.origins import LastApplied
@@ -23,6 +24,7 @@ class ReplicatedState:
     jump_zxid: int = 0
     jump_ms: int = 0
     cluster: ClusterIdentity | None = None
+    gaps: Gaps = ()
     members: Members = field(default_factory=Members)
     merging: bytes = field(default_factory=lambda: Merging().encode())
     """Result of `Merging.encode`."""

@@ -3,12 +3,12 @@
 import time
 from typing import Final
 
-from coord.backup.bootstrap import PIECE_BYTES, PIECE_ZNODES, NewMember, machine_without_clients
+from coord.backup.bootstrap import NewMember, machine_without_clients
 from coord.core.frontend.sessions.passwords import SECRET_BYTES
 from coord.core.raft.types import BEGINNING, MemberId
 from coord.core.state.cluster.members import ClusterIdentity
 from coord.core.state.restore import restore_cluster
-from coord.core.state.snapshots import freeze
+from coord.core.state.snapshots import encode_state
 from coord.core.state.znodes.acl import OPEN
 from coord.core.state.znodes.tree import Tree
 from coord.core.state.znodes.znode import Znode
@@ -34,8 +34,7 @@ def write_directories(layout: Layout, znodes: int) -> None:
     members = {MemberId(member): f"{LOOPBACK}:{port}" for member, port in enumerate(layout.peer_ports, 1)}
     configuration = NewMember(MemberId(1), members, now_ms, 1).configuration
     restored = restore_cluster(machine, BEGINNING, _EMPTY_LOG_HASH, configuration, now_ms, is_final=True)
-    frozen = freeze(machine)
-    pieces = list(iter(lambda: frozen.next_piece(PIECE_ZNODES, PIECE_BYTES), None))
+    pieces = list(encode_state(machine))
     for member in members:
         identity = Identity(member, restored.cluster.id, incarnation=0, directory=member)
         bootstrap_directory(

@@ -24,6 +24,7 @@ from coord.core.frontend import reply_encoding
 from coord.core.frontend.connection import ReplySteps
 from coord.core.frontend.request import BODY, Caller, RequestRefused
 from coord.core.limits import Limit
+from coord.core.state.cluster.gaps import is_skipped
 from coord.core.state.history.change_history import FileRead
 from coord.core.state.history.changes import HistorySegment, Position, RecordedChange
 from coord.core.state.history.files import FileHead
@@ -251,6 +252,9 @@ class ChangesHandler:
         if min(request.after, request.skip) < 0:
             raise RequestRefused(Code.BAD_ARGUMENTS)
         self._check_root(caller, request.path)
+        if is_skipped(self._machine.gaps, request.after):
+            text = f"zxid {request.after} is not in the copy of its data directory on which this server has started"
+            raise RequestRefused(Code.HISTORY_COMPACTED, f"{text}; read the znodes again, and watch from there")
         files = self._history.files_after(Position(request.after, request.skip))
         return self._reply(xid, request.path, files, partial(self._page_of_changes, caller, request))
 

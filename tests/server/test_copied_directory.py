@@ -1,0 +1,184 @@
+"""A single server on a copy of its directory grants nothing twice, and keeps all that the copy has."""
+
+import shutil
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, closing, suppress
+from pathlib import Path
+
+import pytest
+import trio
+
+from coord.admin import Admin
+from coord.core.raft.membership import Configuration, encode_configuration
+from coord.core.raft.ready import Persist
+from coord.core.raft.types import HardState, Integrity, MemberId, Term
+from coord.core.state.restore import index_at
+from coord.server.configuration.settings import Settings
+from coord.server.copied_directory import skip_ahead
+from coord.server.server import RunningServer, serve
+from coord.server.storage.store import Store
+from coord.testing.local.ports import LOOPBACK, free_ports
+from coord.testing.sim.servers.disk import PowerLost, Survives
+from coord_client import Client, ClusterReset, HistoryCompacted, LockLost, WaitTimeout, connect
+from coord_protocol.address import Address
+from tests.backup.building import CLUSTER, SEGMENT_BYTES, OldCluster
+from tests.server.storage.simulated import SimulatedFiles, call_numbers, everything, nothing
+
+pytestmark = pytest.mark.e2e
+
+ME = MemberId(1)
+
+
+@asynccontextmanager
+async def listening(data: Path, port: int = 0) -> AsyncIterator[Address]:
+    stop = trio.Event()
+
+    async def run(task_status: trio.TaskStatus[Address]) -> None:
+        async def until(server: RunningServer) -> None:
+            task_status.started(server.address)
+            await stop.wait()
+
+        await serve(Settings(data=data, client=Address(LOOPBACK, port)), until)
+
+    async with trio.open_nursery() as nursery:
+        yield await nursery.start(run)
+        stop.set()
+
+
+@asynccontextmanager
+async def serving(data: Path) -> AsyncIterator[Client]:
+    async with listening(data) as address, connect(str(address)) as client:
+        yield client
+
+
+def copy(source: Path, target: Path) -> Path:
+    return shutil.copytree(source, target, symlinks=True)
+
+
+async def take_token(client: Client) -> int:
+    async with client.lock("/report") as held:
+        return held.token
+
+
+async def test_old_copy_repeats_no_number_and_refuses_the_lost_positions(tmp_path: Path) -> None:
+    async with serving(tmp_path / "data") as client:
+        await client.create("/numbers")
+    old_copy = copy(tmp_path / "data", tmp_path / "old")
+
+    lost: list[tuple[int, str, int]] = []
+    for directory in tmp_path / "data", copy(old_copy, tmp_path / "first"), copy(old_copy, tmp_path / "second"):
+        async with serving(directory) as client:
+            token = await take_token(client)
+            name = await client.create("/numbers/", sequence=True)
+            for lost_token, _, lost_position in lost:
+                assert token > lost_token
+                with pytest.raises(ClusterReset):
+                    await client.sync(at_least=lost_position)
+                with pytest.raises(HistoryCompacted):
+                    async with client.watch("/numbers", after=lost_token):
+                        pass
+            lost.append((token, name, client.position()))
+
+    assert lost[1][1] > lost[0][1]
+
+
+@pytest.mark.parametrize("has_snapshot", [False, True])
+async def test_moved_directory_keeps_its_history_and_its_positions(tmp_path: Path, has_snapshot: bool) -> None:
+    async with serving(tmp_path / "0") as client:
+        first = (await client.put("/motd", b"old")).mzxid
+        position = client.position()
+        if has_snapshot:
+            await Admin(client).snapshot()
+        await client.put("/motd", b"new")
+
+    for number in 1, 2:
+        moved = copy(tmp_path / f"{number - 1}", tmp_path / f"{number}")
+        async with serving(moved):
+            pass
+        async with serving(moved) as client:
+            assert (await Admin(client).history.read("/", at=first, recursive=True))["/motd"].data == b"old"
+            async with client.watch("/motd", after=position) as changes:
+                assert [event.data for event in (await anext(changes)).events] == [b"new"]
+
+
+@pytest.mark.parametrize("has_lost_writes", [False, True])
+async def test_running_client_is_reset_only_if_it_has_seen_lost_writes(tmp_path: Path, has_lost_writes: bool) -> None:
+    (port,) = free_ports(1)
+
+    async def operate(task_status: trio.TaskStatus[None]) -> None:
+        async with listening(tmp_path / "data", port):
+            task_status.started()
+            await may_stop.wait()
+        if not has_lost_writes:
+            copy(tmp_path / "data", tmp_path / "copy")
+        async with listening(tmp_path / "copy", port):
+            async with connect(f"{LOOPBACK}:{port}") as writer:
+                await writer.put("/motd", b"after")
+            await is_done.wait()
+
+    may_stop = trio.Event()
+    is_done = trio.Event()
+    async with serving(tmp_path / "data") as client:
+        await client.put("/motd", b"before")
+    if has_lost_writes:
+        copy(tmp_path / "data", tmp_path / "copy")
+
+    async with trio.open_nursery() as nursery:
+        await nursery.start(operate)
+        async with connect(f"{LOOPBACK}:{port}", session_timeout=2) as client, client.watch("/motd") as changes:
+            may_stop.set()
+            if has_lost_writes:
+                with pytest.raises(ClusterReset):
+                    await anext(changes)
+            else:
+                assert [event.data for event in (await anext(changes)).events] == [b"after"]
+        is_done.set()
+
+
+async def test_lease_keeps_its_lock_until_its_owner_acquires_it_again(tmp_path: Path) -> None:
+    async with serving(tmp_path / "data") as client:
+        token = await client.lock("/deploy").lease("run").acquire(ttl=3600)
+
+    async with serving(copy(tmp_path / "data", tmp_path / "moved")) as client:
+        lock = client.lock("/deploy", timeout=0)
+        with pytest.raises(WaitTimeout):
+            await lock.lease("other").acquire(ttl=60)
+        with pytest.raises(LockLost):
+            await lock.lease("run").renew(ttl=60)
+        assert await lock.lease("run").acquire(ttl=60) > token
+
+        tenures = (await Admin(client).history.holders("/deploy")).items
+        assert [tenure.name for tenure in tenures] == ["run", "run"]
+
+
+@pytest.mark.parametrize("survives", [nothing, everything])
+def test_crash_at_any_step_leaves_a_directory_that_skips_ahead(survives: Survives) -> None:
+    now_ms = 4_000_000_000_000
+    cluster = OldCluster()
+    cluster.append(encode_configuration(Configuration((ME,))), is_configuration=True)
+    cluster.fill(3)
+    original = SimulatedFiles()
+    with closing(Store.open(original, ME, SEGMENT_BYTES)) as store:
+        store.adopt_cluster(CLUSTER)
+        store.write([Persist(1, HardState(Term(1), None), None, cluster.batches)])
+
+    def start(files: SimulatedFiles) -> None:
+        with closing(Store.open(files, ME, SEGMENT_BYTES)) as store:
+            if store.stored.integrity is not Integrity.INTACT:
+                skip_ahead(store, ME, now_ms, keeps_history=True)
+
+    for number in call_numbers():
+        files = original.copy()
+        files.read_birth = lambda name: 2
+        files.crash_at = number
+        with suppress(PowerLost):
+            start(files)
+            break
+
+        files = files.after_crash(survives)
+        files.read_birth = lambda name: 2
+        start(files)
+        with closing(Store.open(files, ME, SEGMENT_BYTES)) as store:
+            assert store.stored.integrity is Integrity.INTACT
+            assert store.stored.snapshot.index >= index_at(now_ms)
+            assert store.history.heads[-1].start.zxid == 0
