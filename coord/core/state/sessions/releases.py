@@ -28,20 +28,16 @@ class Release(NamedTuple):
     clock_ms: int
     session: int
 
-    has_token: bool
-    """Whether the command named one lease. The clean-up after a failed acquire cannot do that."""
-
 
 class Releases(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     """The latest releases. They are replicated, and are recorded from `LEASE_SAFETY_LEVEL` on."""
 
     latest: dict[int, tuple[Release, ...]] = {}
-    """By the hash of a lock and an owner: their latest release, the latest release of another session, and the latest
-    release without a token. The pair with the oldest release comes first."""
+    """By the hash of a lock and an owner: their latest release, and the latest release of another session. The pair
+    with the oldest release comes first."""
 
     forgotten: Release | None = None
-    """The newest release without a token that the full table has dropped. It counts for all locks and owners. Releases
-    with a token are just dropped, or a busy cluster would suspect all requests."""
+    """The newest release that the full table has dropped. It counts for all locks and owners."""
 
     def copy(self) -> "Releases":
         return Releases(dict(self.latest), self.forgotten)
@@ -49,16 +45,11 @@ class Releases(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     def record(self, lock: str, owner: str, release: Release) -> None:
         """Add the newest release."""
         key = _hash(lock, owner)
-        kept = [release]
-        for earlier in self.latest.pop(key, ()):
-            is_first_of_other_session = all(later.session == release.session != earlier.session for later in kept)
-            is_first_without_token = not earlier.has_token and all(later.has_token for later in kept)
-            if is_first_of_other_session or is_first_without_token:
-                kept.append(earlier)
-        self.latest[key] = tuple(kept)
+        of_other_sessions = [earlier for earlier in self.latest.pop(key, ()) if earlier.session != release.session]
+        self.latest[key] = (release, *of_other_sessions[:1])
 
         if len(self.latest) > MAX_RELEASES:
-            self._forget_oldest()
+            self.forgotten = self.latest.pop(next(iter(self.latest)))[0]
 
     def may_have_overtaken(self, lock: str, owner: str, session: Session, sent_after: int, clock_ms: int) -> bool:
         """Return whether a release may be younger than a request that `session` sent after the zxid `sent_after`."""
@@ -68,12 +59,6 @@ class Releases(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
             releases.append(self.forgotten)
         min_clock_ms = clock_ms - MAX_DELAY_TIMEOUTS * session.span_ms
         return any(release.zxid > sent_after and release.clock_ms >= min_clock_ms for release in releases)
-
-    def _forget_oldest(self) -> None:
-        oldest = next(iter(self.latest))
-        for release in self.latest.pop(oldest):
-            if not release.has_token and (self.forgotten is None or release.zxid > self.forgotten.zxid):
-                self.forgotten = release
 
 
 def _hash(lock: str, owner: str) -> int:

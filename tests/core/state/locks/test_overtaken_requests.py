@@ -107,16 +107,12 @@ def test_one_request_suffices_long_after_the_release(world: MachineWorld) -> Non
     assert begins_lease(client)
 
 
-@pytest.mark.parametrize("later_token", [None, 7])
-def test_full_table_still_stops_the_request(
-    world: MachineWorld, monkeypatch: pytest.MonkeyPatch, later_token: int | None
-) -> None:
+@pytest.mark.parametrize("token", [ANY_TOKEN, 7])
+def test_full_table_still_stops_the_request(world: MachineWorld, monkeypatch: pytest.MonkeyPatch, token: int) -> None:
     monkeypatch.setattr(releases, "MAX_RELEASES", 2)
     delayed = world.session()
     other = world.session()
-    release(other)
-    if later_token is not None:
-        release(other, token=later_token)
+    release(other, token=token)
 
     for number in range(5):
         release(other, owner=f"other-{number}", token=7)
