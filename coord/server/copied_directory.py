@@ -62,7 +62,7 @@ def skip_ahead(store: Store, member: MemberId, now_ms: int, *, keeps_history: bo
     _store_history(store, machine)
     store.carry_out(WriteHistory(machine.history.take_obsolete(), None, []))
 
-    # The snapshot has the hashes of the old end, so the heads of `coord verify --log` stay valid.
+    # The snapshot has the hashes of the old end, so `coord verify --log` can prove a head from that end.
     store.carry_out(BeginSnapshot(start, machine.cluster.id), store.summary_at(end))
     _write_snapshot(store, machine, start)
     store.write([Persist(NO_TOKEN, HardState(term, None), None, [], restart_at=start, integrity=Integrity.INTACT)])

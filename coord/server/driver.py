@@ -70,7 +70,7 @@ class Clock(Protocol):
         ...
 
     def wall_ms(self) -> int:
-        """Return milliseconds since 1970, for ctime, mtime and display. No decision depends on this clock."""
+        """Return milliseconds since 1970, for ctime, mtime and display. Only the start on a copy decides by it."""
         ...
 
 

@@ -2,7 +2,7 @@
 
 import shutil
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, closing, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from pathlib import Path
 
 import pytest
@@ -19,7 +19,7 @@ from coord.server.server import RunningServer, serve
 from coord.server.storage.store import Store
 from coord.testing.local.ports import LOOPBACK, free_ports
 from coord.testing.sim.servers.disk import PowerLost, Survives
-from coord_client import Client, ClusterReset, HistoryCompacted, LockLost, WaitTimeout, connect
+from coord_client import Client, ClusterReset, LockLost, WaitTimeout, connect
 from coord_protocol.address import Address
 from tests.backup.building import CLUSTER, SEGMENT_BYTES, OldCluster
 from tests.server.storage.simulated import SimulatedFiles, call_numbers, everything, nothing
@@ -60,7 +60,7 @@ async def take_token(client: Client) -> int:
         return held.token
 
 
-async def test_old_copy_repeats_no_number_and_refuses_the_lost_positions(tmp_path: Path) -> None:
+async def test_old_copy_repeats_no_token_and_refuses_the_lost_positions(tmp_path: Path) -> None:
     async with serving(tmp_path / "data") as client:
         await client.create("/numbers")
     old_copy = copy(tmp_path / "data", tmp_path / "old")
@@ -74,9 +74,11 @@ async def test_old_copy_repeats_no_number_and_refuses_the_lost_positions(tmp_pat
                 assert token > lost_token
                 with pytest.raises(ClusterReset):
                     await client.sync(at_least=lost_position)
-                with pytest.raises(HistoryCompacted):
+                with pytest.raises(ClusterReset):
                     async with client.watch("/numbers", after=lost_token):
                         pass
+                with pytest.raises(ClusterReset):
+                    await Admin(client).history.read("/numbers", at=lost_token)
             lost.append((token, name, client.position()))
 
     assert lost[1][1] > lost[0][1]
@@ -149,6 +151,50 @@ async def test_lease_keeps_its_lock_until_its_owner_acquires_it_again(tmp_path: 
 
         tenures = (await Admin(client).history.holders("/deploy")).items
         assert [tenure.name for tenure in tenures] == ["run", "run"]
+
+
+async def test_holder_stops_before_its_lock_is_free_on_the_copy(tmp_path: Path) -> None:
+    async with AsyncExitStack() as clients:
+        async with listening(tmp_path / "data") as address:
+            holder = await clients.enter_async_context(connect(str(address), session_timeout=2))
+            held = await holder.lock("/report").acquire()
+
+        async with serving(copy(tmp_path / "data", tmp_path / "moved")) as rival, rival.lock("/report", timeout=30):
+            assert held.lost
+
+
+async def test_session_is_not_resumed_on_the_copy(tmp_path: Path) -> None:
+    (port,) = free_ports(1)
+    async with AsyncExitStack() as clients:
+        async with listening(tmp_path / "data", port) as address:
+            holder = await clients.enter_async_context(connect(str(address)))
+            held = await holder.lock("/report").acquire()
+
+        async with listening(copy(tmp_path / "data", tmp_path / "moved"), port):
+            await held.wait_lost(timeout=30)
+
+
+async def test_waiter_does_not_get_ahead_of_a_lease(tmp_path: Path) -> None:
+    async with serving(tmp_path / "data") as client:
+        await client.lock("/deploy").lease("run").acquire(ttl=3600)
+        await client.create("/deploy/waiter__lock__", b"waiter", sequence=True)
+
+    async with serving(copy(tmp_path / "data", tmp_path / "moved")) as client:
+        assert [holder.name for holder in await client.lock("/deploy").contenders()] == ["run"]
+
+
+async def test_fence_from_one_use_of_a_copy_fails_in_the_next(tmp_path: Path) -> None:
+    async with serving(tmp_path / "data") as client:
+        await client.lock("/deploy").lease("run").acquire(ttl=3600)
+
+    async with serving(copy(tmp_path / "data", tmp_path / "first")) as client:
+        lease = client.lock("/deploy").lease("run")
+        await lease.acquire(ttl=3600)
+        await client.transaction(lease.fence())
+
+    async with serving(copy(tmp_path / "data", tmp_path / "second")) as client:
+        with pytest.raises(LockLost):
+            await client.transaction(lease.fence())
 
 
 @pytest.mark.parametrize("survives", [nothing, everything])

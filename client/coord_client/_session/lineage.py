@@ -92,18 +92,19 @@ class Lineage:
         return _first_position_of(self.cluster) + zxid
 
     def to_zxid(self, position: int) -> int:
-        """Return the zxid for a position or a plain zxid. A position of another cluster, or in a gap, is out of
-        range."""
+        """Return the zxid for a position or a plain zxid. One of another cluster, or in a gap, is out of range."""
         if position < FIRST_POSITION:
-            return position
+            return -1 if self.is_skipped(position) else position
         for gap in self._gaps:
             earlier_zxid = position - _first_position_of(gap.cluster)
             if 0 <= earlier_zxid < gap.before:
                 return earlier_zxid if earlier_zxid <= gap.after else -1
 
         zxid = position - self.position(0)
-        is_skipped = any(gap.after < zxid < gap.before for gap in self._gaps)
-        return -1 if is_skipped else zxid
+        return -1 if self.is_skipped(zxid) else zxid
+
+    def is_skipped(self, zxid: int) -> bool:
+        return any(gap.after < zxid < gap.before for gap in self._gaps)
 
 
 def _first_position_of(cluster: int) -> int:

@@ -8,13 +8,18 @@ The restore deletes the old contender and the keys, so that the old fences fail.
 a token that was only drawn when the owner returns would be higher than the tokens of the waiters behind it.
 """
 
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
+from coord.core.state.locks.contenders import QueuedContender
 from coord.core.state.machine import Machine
 from coord.core.state.sessions.leases import Lease
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.locks import parse_contender
 from coord_protocol.paths import SEQUENCE_DIGITS, with_sequence
+
+_VERSIONS: Final = 1 << 30  # leaves room in 32 bits for further writes
 
 
 class RunningLease(NamedTuple):
@@ -38,6 +43,20 @@ def find_running_leases(machine: Machine, now_ms: int) -> list[RunningLease]:
     return sorted(running, key=lambda found: (found.contender.czxid, found.lease.id))
 
 
+def find_waiters(machine: Machine, running: list[RunningLease]) -> list[str]:
+    """Return the contenders that wait for the locks of these leases. They would get ahead of the new contenders."""
+    waiters = []
+    for lock in sorted({found.lease.lock for found in running}):
+        for path in sorted(machine.znodes[lock].children or ()):
+            parsed = parse_contender(path)
+            if parsed is None or machine.znodes[path].child_count:
+                continue
+            number, permits = parsed
+            if not machine.indexes.contenders.is_holder(QueuedContender(lock, number, path, permits)):
+                waiters.append(path)
+    return waiters
+
+
 def add_restored_lease(machine: Machine, running: RunningLease) -> None:
     """Replace a lease that the restore has ended. The new lease takes the next zxid as its id and its token."""
     old = running.lease
@@ -54,6 +73,8 @@ def add_restored_lease(machine: Machine, running: RunningLease) -> None:
     machine.leases.add_znode(lease, path)
 
     contender = Znode.new(running.contender.data, running.contender.acl, zxid, machine.time_ms, lease.id)
+    # A second use of the same saved state gives the contender the same path, so only its version stops an old fence.
+    contender = replace(contender, version=1 + zxid % _VERSIONS)
     machine.tree.add(path, contender, old.lock, lock, zxid)
     machine.indexes.update_stats()
     machine.history.record(machine.recorder.written(path, zxid, contender, None, None))
