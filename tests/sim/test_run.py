@@ -13,6 +13,7 @@ from tests.sim.__main__ import main
 from tests.sim.bugs import BUGS
 from tests.sim.faults.kinds import (
     LEADER,
+    NEXT_LEVEL_RAISED,
     BreakLink,
     CrashAfterPolicy,
     Fault,
@@ -92,8 +93,8 @@ def test_level_rises_when_last_member_is_upgraded() -> None:
     upgraded, incomplete = UPGRADE.run(0), Scenario(UPGRADE.profile, UPGRADE.faults[:-1]).run(0)
 
     assert (upgraded.failure, incomplete.failure) == (None, None)
-    assert "FeatureLevelRaised" not in incomplete.reached
-    assert upgraded.reached["FeatureLevelRaised"] == upgraded.profile.members
+    assert NEXT_LEVEL_RAISED not in incomplete.reached
+    assert upgraded.reached[NEXT_LEVEL_RAISED] == upgraded.profile.members
 
 
 MOVES_AND_WHAT_COMES_OF_THEM: list[tuple[list[Fault], str]] = [

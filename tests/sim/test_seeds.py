@@ -4,6 +4,7 @@ from collections.abc import Sequence
 
 import pytest
 
+from tests.sim.faults.kinds import NEXT_LEVEL_RAISED
 from tests.sim.generator.swarm import RECIPES, UNDISTURBED
 from tests.sim.run import RunResult, run_seed
 
@@ -76,7 +77,7 @@ def test_seeds_reach_all_rare_situations() -> None:
     assert reached.keys() >= {
         "snapshot damaged", "change given up", "voter added", "member replaced", "member refused", "data restored",
         "member removed", "Outage", "MembersChanged", "writes lost", "QuorumLost", "Truncated", "TransferStarted",
-        "Upgrade", "FeatureLevelRaised", "cluster made of what was left", "watches set again", "session expired",
+        "Upgrade", NEXT_LEVEL_RAISED, "cluster made of what was left", "watches set again", "session expired",
         "client left a silent server", "read-only server left", "one address for all servers",
         "volume rolled back", "link stays cut", "crash after a partition", "crash after a policy",
         "append passed on", "dirty read", "chain read without a lease", "read lease expired",

@@ -12,7 +12,7 @@ from coord.testing.sim.profile import Hardware
 from coord.testing.sim.servers.disk_threads import VirtualDisk
 from coord.testing.sim.servers.turns import Killed
 from tests.sim import scenarios
-from tests.sim.faults.kinds import CutFollowers, LoseWrites, RollBack, SlowDisk, Upgrade
+from tests.sim.faults.kinds import NEXT_LEVEL_RAISED, CutFollowers, LoseWrites, RollBack, SlowDisk, Upgrade
 from tests.sim.faults.moves import Add, DamageLog, PutBack, Remove, Return
 from tests.sim.generator.limits import scaled
 from tests.sim.generator.swarm import with_bulk, with_limits
@@ -27,7 +27,7 @@ ALL_SUBTREES = "texts tally stale_reads register"
     ("mixed", "situation"),
     [
         (scenario(ALL_SUBTREES, 2.0, is_lost=True), "cluster made of what was left"),
-        (scenario(ALL_SUBTREES, 2.0, Upgrade(1.0, 1, 0.1), Upgrade(1.5, 2, 0.1), early=(1, 2)), "FeatureLevelRaised"),
+        (scenario(ALL_SUBTREES, 2.0, Upgrade(1.0, 1, 0.1), Upgrade(1.5, 2, 0.1), early=(1, 2)), NEXT_LEVEL_RAISED),
         (scenario(ALL_SUBTREES, 4.0, kill(1.0, 2, 9.0), kill(1.0, 3, 9.0), **FAST_ELECTIONS), "read without a quorum"),
         (scenario(ALL_SUBTREES, 4.0, kill(1.0, 3, 1.0), avoid_leadership=(1, 2), **FAST_ELECTIONS), "TransferStarted"),
     ],

@@ -11,6 +11,8 @@ from typing import TypeAlias
 from coord.core.state.log.feature_levels import LATEST_FEATURE_LEVEL
 from tests.sim.faults.moves import Move
 
+NEXT_LEVEL_RAISED = f"feature level {LATEST_FEATURE_LEVEL + 1}"
+"""The mark in the trace of a member that comes to `NEXT_FEATURE_LEVEL`."""
 NEXT_FEATURE_LEVEL = LATEST_FEATURE_LEVEL + 1
 """Feature level of an artificial next release, which adds no feature."""
 

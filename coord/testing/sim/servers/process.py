@@ -18,7 +18,7 @@ from coord.core.replica.environment import Environment
 from coord.core.replica.inputs import DataLost, FromPeer, Input, PeerLost, PeerSending, PeerUp, Removed
 from coord.core.replica.integrity.restart import AddedAgain
 from coord.core.replica.integrity.stored_incarnations import StoredIncarnations
-from coord.core.replica.reporting.events import ClusterKnown, Event, MembersKnown, PeerRefused
+from coord.core.replica.reporting.events import ClusterKnown, Event, FeatureLevelRaised, MembersKnown, PeerRefused
 from coord.server.driver import drive
 from coord.server.peers.codec import decode_frame, encode_frame
 from coord.server.peers.handshake import HandshakeState
@@ -166,6 +166,8 @@ class Process:
             raise Violation("members send only valid messages", text)
         elif isinstance(event, IntegrityChanged):
             self.environment.trace.mark("data restored" if event.integrity is Integrity.INTACT else "data lost")
+        elif isinstance(event, FeatureLevelRaised):
+            self.environment.trace.mark(f"feature level {event.level}")
         else:
             self.environment.trace.mark(type(event).__name__)
 
