@@ -13,6 +13,8 @@ from click.testing import CliRunner, Result
 from coord.backup.bootstrap import load
 from coord.backup.survivors import losses, salvage
 from coord.cli import main
+from coord.server.storage.errors import DirectoryInUse
+from coord.server.storage.files import RealFiles
 from tests.backup.building import OldCluster, is_reserved
 from tests.cli.commands import Shell, obeying_permissions
 
@@ -149,7 +151,8 @@ def test_damaged_directory_is_locked_until_the_operator_answers(damaged: Path) -
 
     with Shell("127.0.0.1:1").on_terminal("restore", str(damaged), "--data", str(new)) as terminal:
         terminal.until_shown("[y/N]")
-        assert restore(damaged).exit_code == 1
+        with pytest.raises(DirectoryInUse):
+            RealFiles(str(damaged)).lock()  # as a server does
         terminal.type("n\n")
         assert terminal.wait() == 1
 
