@@ -88,18 +88,19 @@ class Restore:
 
     def _check_log(self, best: Survivor, machine: Machine, *, is_complete: bool) -> None:
         frontier, committed_at = self.invariants.frontier, self.invariants.consensus.committed_at
-        for batch in best.batches():
-            if is_complete and batch.last <= frontier and committed_at(batch.last) != batch:
-                raise Violation(
-                    "the remaining disks hold the committed log",
-                    f"{best.directory} has another entry batch at {batch.first}",
-                )
+        # The disks of a minority may end with entries that a deposed leader never committed.
+        replaced = [batch for batch in best.batches() if batch.last <= frontier and committed_at(batch.last) != batch]
+        if is_complete and replaced:
+            raise Violation(
+                "the remaining disks hold the committed log",
+                f"{best.directory} has another entry batch at {replaced[0].first}",
+            )
         if is_complete and best.end.index < frontier:
             raise Violation(
                 "a majority of disks has all that was acknowledged",
                 f"{best.directory} has most, up to {best.end.index}; {frontier} was applied",
             )
-        if best.end.index <= frontier:
+        if best.end.index <= frontier and not replaced:
             self.invariants.check_digest(best.member, machine)
 
     def _bootstrap(self, best: Survivor) -> tuple[dict[MemberId, DiskImage], RestoredCluster, Machine]:
