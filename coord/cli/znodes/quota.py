@@ -4,7 +4,7 @@ A quota is stored in the same system znodes as zkCli uses; see `coord.core.state
 """
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import Final
 
@@ -20,7 +20,7 @@ from coord.cli.common.znode_paths import path_argument
 from coord.core.state.znodes import sizes
 from coord.core.state.znodes.quotas import LIMITS, MAX_LIMIT, QUOTA_PATH, STATS, QuotaUse, parse_quota
 from coord_client import OPEN_ACL_UNSAFE, Client, Create, Delete, Op, Set
-from coord_protocol.errors import ExtensionUnavailable, NoAuth, NoNode, NotEmpty
+from coord_protocol.errors import BadVersion, ExtensionUnavailable, NoAuth, NodeExists, NoNode, NotEmpty
 from coord_protocol.paths import parent_of
 
 LIMIT: Final = click.IntRange(0, MAX_LIMIT)
@@ -39,6 +39,7 @@ COLUMNS: Final = (
 )
 NO_LIMIT: Final = -1  # ZooKeeper's value for a limit that is not set
 NO_USAGE: Final = b"count=0,bytes=0"  # data of a new stats znode, which the server replaces
+INHERITED_ACL: Final = OPEN_ACL_UNSAFE  # with this ACL, a system znode inherits the ACL of its parent
 
 
 @click.group()
@@ -59,31 +60,24 @@ def quota() -> None:
 @click.option("--max-bytes", type=SIZE, metavar="SIZE", help="Maximum size of the data; writes beyond it are refused.")
 @click.option("--warn-znodes", type=LIMIT, metavar="N", help="Log a warning above this number of znodes.")
 @click.option("--warn-bytes", type=SIZE, metavar="SIZE", help="Log a warning above this size of the data.")
+@click.option("--replace", is_flag=True, help="Remove the limits that are not given.")
 @cluster_options
-def set_(cluster: ClusterOptions, *, path: str, **limits: int | None) -> None:
-    """Set the quota of PATH, replacing all of its earlier limits. Exits with 1 if PATH does not exist."""
+def set_(cluster: ClusterOptions, *, path: str, replace: bool, **limits: int | None) -> None:
+    """Set limits of the quota of PATH, and keep its other limits. Exits with 1 if PATH does not exist."""
     directory = _get_quota_directory(cluster, path)
-    if all(limit is None for limit in limits.values()):
+    given = {name: limit for name, limit in limits.items() if limit is not None}
+    if not given:
         raise click.UsageError("give a limit, such as --max-znodes 1000; `coord quota clear` removes a quota")
-    text = format_limits(**{name: limit for name, limit in limits.items() if limit is not None})
 
     async def write(client: Client) -> None:
         if await client.exists(path) is None:
             raise NoNode(path)
-        inherited = OPEN_ACL_UNSAFE  # with this ACL, a system znode inherits the ACL of its parent
         with _explaining_no_auth(path):
-            await client.ensure_path(directory, acl=inherited)
-
-        limits_path = directory + LIMITS
-        changes: list[Op] = []
-        if await client.exists(limits_path):
-            changes.append(Set(limits_path, text))
-        else:
-            changes.append(Create(limits_path, text, acl=inherited))
-        if await client.exists(directory + STATS) is None:
-            changes.append(Create(directory + STATS, NO_USAGE, acl=inherited))
-        with _explaining_no_auth(path):
-            await client.transaction(*changes)
+            await client.ensure_path(directory, acl=INHERITED_ACL)
+            while True:  # until the command's timeout
+                with suppress(BadVersion, NodeExists):  # another client has changed the quota since it was read
+                    await _write_limits(client, directory, given, keeps_others=not replace)
+                    return
 
     cluster.write(or_as_operator(write))
 
@@ -147,6 +141,30 @@ def format_limits(
 ) -> bytes:
     """Return the data of a limits znode, as zkCli writes it."""
     return f"count={warn_znodes},bytes={warn_bytes}=;byteHardLimit={max_bytes};countHardLimit={max_znodes}".encode()
+
+
+async def _write_limits(client: Client, directory: str, limits: Mapping[str, int], *, keeps_others: bool) -> None:
+    """Write arguments of `format_limits` to a quota. Raises `BadVersion` or `NodeExists` after a concurrent change."""
+    limits_path = directory + LIMITS
+    changes: list[Op] = []
+    if await client.exists(limits_path) is None:
+        changes.append(Create(limits_path, format_limits(**limits), acl=INHERITED_ACL))
+    elif keeps_others:
+        data, stat = await client.get(limits_path)
+        old = parse_quota(data)
+        earlier = {
+            "warn_znodes": old.znodes,
+            "warn_bytes": old.data_bytes,
+            "max_znodes": old.hard_znodes,
+            "max_bytes": old.hard_data_bytes,
+        }
+        changes.append(Set(limits_path, format_limits(**{**earlier, **limits}), version=stat.version))
+    else:
+        changes.append(Set(limits_path, format_limits(**limits)))
+
+    if await client.exists(directory + STATS) is None:
+        changes.append(Create(directory + STATS, NO_USAGE, acl=INHERITED_ACL))
+    await client.transaction(*changes)
 
 
 def _refuse_chroot(cluster: ClusterOptions) -> None:

@@ -17,12 +17,25 @@ def test_maximum_holds_until_it_is_replaced_or_cleared(coord_address: str) -> No
 
     ask("quota", "set", "/a", "--max-znodes=2")
     assert ask("put", "--if-absent", "/a/c").code == 1
-    ask("quota", "set", "/a", "--max-bytes=5")
+    ask("quota", "set", "/a", "--max-bytes=5", "--replace")
     assert (ask("put", "--if-absent", "/a/c").code, ask("put", "/a/c", "long").code) == (0, 1)
     ask("quota", "set", "/a/b", "--warn-znodes=7")
     ask("quota", "clear", "/a")
     assert ask("put", "/a/c", "long").code == 0
     assert ask("quota", "list").text.split()[-10:] == ["/a/b", "-", "1", "7", "-", "4", "-", "-", "604", "-"]
+
+
+@pytest.mark.parametrize("server", SERVER_KINDS)
+def test_set_keeps_the_limits_that_it_is_not_given(server: str, request: pytest.FixtureRequest) -> None:
+    ask = Shell(request.getfixturevalue(f"{server}_address")).ask
+    ask("put", "--if-absent", "/kept")
+
+    for option in "--warn-znodes=5", "--max-znodes=6", "--warn-bytes=0", "--max-bytes=8", "--max-znodes=9":
+        ask("quota", "set", "/kept", option)
+
+    (row,) = [row for row in ask("quota", "list", "--json").document if row["path"] == "/kept"]
+    assert [row[name] for name in ("warn_znodes", "max_znodes", "warn_bytes", "max_bytes")] == [5, 9, 0, 8]
+    ask("quota", "clear", "/kept")
 
 
 @pytest.mark.parametrize("server", SERVER_KINDS)
