@@ -136,6 +136,14 @@ class Authority:
         return certificate.public_bytes(serialization.Encoding.PEM)
 
 
+def read_issuer(file: Path) -> x509.Name | None:
+    """Return the issuer of the first certificate in a file; None if the file is missing, unreadable or damaged."""
+    with suppress(Failure, OSError, ValueError):
+        if file.is_file():
+            return _read_certificate(file).issuer
+    return None
+
+
 def read_identity(file: Path) -> str:
     """Return the id that a certificate gives its client in the ACL scheme `x509`. Raises `Failure` or `OSError`."""
     return _read_certificate(file).subject.rfc4514_string()

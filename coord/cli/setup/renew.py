@@ -5,13 +5,16 @@ import re
 from collections.abc import Mapping, Sequence
 from datetime import timedelta
 from pathlib import Path
+from typing import Final
 
 import click
 
-from coord.cli.common.exit_codes import errors_as_exit_codes
+from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
 from coord.cli.common.parameters import Duration
-from coord.cli.setup.certificates import CA_LIFETIME, LIFETIME, Authority
+from coord.cli.setup.certificates import CA_LIFETIME, LIFETIME, Authority, read_issuer
 from coord.cli.setup.folder import (
+    CLIENT_CERTIFICATE,
+    CLIENTS_CA,
     PROFILE,
     encode_toml,
     folder_option,
@@ -21,6 +24,10 @@ from coord.cli.setup.folder import (
     replace_file,
 )
 from coord.cli.setup.hosts import HOSTS, Hosts
+
+_CA_FILES: Final = (CLIENTS_CA, "members-ca.pem")
+_MEMBER_FILES: Final = ("server.pem", "peer.pem", *_CA_FILES)
+_CLIENT_FILES: Final = (CLIENT_CERTIFICATE, CLIENTS_CA)
 
 
 @click.command()
@@ -39,23 +46,32 @@ def renew(*, folder: Path, valid_for: float) -> None:
     new addresses into the members' settings, and into each profile whose first server is not an alias.
 
     The command contacts no server, so it also works after the certificates have expired.
+
+    If a certificate of a member, the operator or an application is damaged, unreadable or missing, the command renews
+    the others, and exits with 1. Certificates of other CAs, and further files, cause only a warning.
     """
     lifetime = timedelta(seconds=valid_for)
     with errors_as_exit_codes(OSError):
         authorities = [load_authority(folder, "clients"), load_authority(folder, "members")]
         with locked(folder):
             hosts = Hosts.read(folder)
-            _renew_certificates(folder, hosts, authorities, lifetime)
+            renewed = _renew_certificates(folder, hosts, authorities, lifetime)
+            skipped = [file for file in _list_own_files(folder, hosts) if file not in renewed]
+            damaged = [file for file in skipped if _is_damaged(file, authorities)]
             _update_members(folder, hosts)
             _update_client_profiles(folder, hosts)
 
     copy = f"copy these files to the hosts that use their folders; those in {folder / 'ca'} stay here"
     restart = "restart only a member whose address has changed, and programs that do not use coord's client"
     click.echo(f"next: {copy}\nnext: coord reloads certificates by itself; {restart}", err=True)
+    if damaged:
+        remedy = "restore these files or their permissions, and renew again; for an application, run `coord app rekey`"
+        raise Failure(f"not renewed: {', '.join(map(str, damaged))}; {remedy}", ExitCode.NO)
 
 
-def _renew_certificates(folder: Path, hosts: Hosts, authorities: Sequence[Authority], lifetime: timedelta) -> None:
-    """Renew all certificates in the folder. Print the name of each renewed file, and warn about the others."""
+def _renew_certificates(folder: Path, hosts: Hosts, authorities: Sequence[Authority], lifetime: timedelta) -> set[Path]:
+    """Renew all certificates in the folder. Print and return the renewed files, and warn about the others."""
+    renewed = set()
     names_by_folder = {folder / f"member-{member}": hosts.certificate_names(member) for member in hosts.members}
     files = [*folder.glob("[!.]*/*.pem"), *folder.glob("apps/[!.]*/*.pem")]  # scratch folders start with a dot
     for file in sorted(files):
@@ -73,6 +89,37 @@ def _renew_certificates(folder: Path, hosts: Hosts, authorities: Sequence[Author
         else:
             replace_file(target, content)
             click.echo(file)
+            renewed.add(file)
+    return renewed
+
+
+def _list_own_files(folder: Path, hosts: Hosts) -> list[Path]:
+    """Return the certificates that `coord init` and `coord app` write, for the members that are still listed."""
+    files = [folder / f"member-{member}" / name for member in hosts.members for name in _MEMBER_FILES]
+    for client_folder in operator_profile(folder).parent, *sorted(folder.glob("apps/[!.]*")):
+        files += [client_folder / name for name in _CLIENT_FILES]
+    return files
+
+
+def _is_damaged(file: Path, authorities: Sequence[Authority]) -> bool:
+    """Return whether one of `_list_own_files` was skipped because of damage, and not by the operator's choice."""
+    if not os.path.lexists(file):
+        return _is_needed(file)
+    issuer = read_issuer(file)
+    if issuer is None:
+        return True
+
+    # The operator may have installed a certificate of another CA, or added a second CA to a file of CAs.
+    return file.name not in _CA_FILES and any(issuer == authority.name for authority in authorities)
+
+
+def _is_needed(file: Path) -> bool:
+    """Return whether the settings or the profile beside a missing file name that file, or cannot be looked at."""
+    folder = file.parent
+    if os.path.isdir(folder) and not os.access(folder, os.X_OK):
+        return True
+    documents = [folder / name for name in ("coord.toml", PROFILE) if _is_readable(folder / name)]
+    return any(f'"{file.name}"'.encode() in document.read_bytes() for document in documents)
 
 
 def _reissue(

@@ -5,6 +5,7 @@ import shutil
 import ssl
 import subprocess
 import sys
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
@@ -312,8 +313,42 @@ def test_unreadable_files_of_an_application_block_no_renewal(folder: Path) -> No
 
     ended = subprocess.run(command, capture_output=True, text=True, check=False)
 
-    assert (ended.returncode, str(folder / "member-1/peer.pem") in ended.stdout) == (0, True)
+    assert (ended.returncode, str(folder / "member-1/peer.pem") in ended.stdout) == (1, True)
     assert all(f"warning: {file}" in ended.stderr for file in unreadable)
+
+
+DAMAGES: dict[str, Callable[[Path], object]] = {
+    "truncated": lambda file: file.write_bytes(file.read_bytes()[:200]),
+    "without its key": lambda file: file.write_bytes(file.read_bytes().partition(b"-----BEGIN PRIVATE KEY")[0]),
+    "missing": Path.unlink,
+}
+
+
+@pytest.mark.parametrize(
+    ("name", "damage"),
+    [
+        ("operator/client.pem", "truncated"),
+        ("member-1/server.pem", "without its key"),
+        ("member-1/peer.pem", "missing"),
+        ("member-1/members-ca.pem", "truncated"),
+    ],
+)
+def test_renewal_fails_if_it_skips_one_of_its_own_certificates(name: str, damage: str, folder: Path) -> None:
+    DAMAGES[damage](folder / name)
+
+    ended = coord("renew", "--folder", folder)
+
+    assert (ended.code, name in ended.stderr.splitlines()[-1]) == (1, True)
+    assert set(ended.lines) == set(map(str, folder.rglob("*.pem"))) - {str(folder / name)}
+
+
+def test_renewal_needs_no_file_that_the_operator_has_taken_away(folder: Path) -> None:
+    shutil.rmtree(folder / "member-2")
+    config = folder / "member-1/coord.toml"
+    config.write_text(config.read_text().replace('"peer.pem"', '"/etc/ssl/peer.pem"'))
+    (folder / "member-1/peer.pem").unlink()
+
+    assert coord("renew", "--folder", folder).code == 0
 
 
 def test_renewal_keeps_the_certificates_of_other_cas(folder: Path) -> None:
@@ -325,7 +360,7 @@ def test_renewal_keeps_the_certificates_of_other_cas(folder: Path) -> None:
     ended = coord("renew", "--folder", folder)
 
     kept = {name for name, content in contents(folder).items() if name.endswith(".pem") and content == before[name]}
-    assert kept == {"member-1/server.pem", "operator/clients-ca.pem"}
+    assert (ended.code, kept) == (0, {"member-1/server.pem", "operator/clients-ca.pem"})
     assert all(name in ended.stderr for name in kept)
 
 
