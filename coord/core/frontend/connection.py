@@ -290,6 +290,12 @@ class Login:
     xid: int = 0
     """Xid of the request whose Kerberos token is being checked."""
 
+    sasl_users: frozenset[str] = frozenset()
+    """Users whose passwords from the server's file the client has proved. Kerberos users are not among them."""
+
+    superusers: frozenset[str] = frozenset()
+    """Names with which the client has proved the superuser's password."""
+
     is_admitted: bool = False
     """Whether the client has an identity in a scheme of `ReplicaConfig.required_auth`. This flag is set before
     `Caller.identities` has the identity, because clients do not wait for the reply to `auth`."""

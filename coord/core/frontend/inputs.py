@@ -62,13 +62,17 @@ class TokenChecked(msgspec.Struct, frozen=True, gc=False):
     """Reason why the login has failed."""
 
 
+class LoginsChanged(msgspec.Struct, frozen=True, gc=False):
+    """The server has reloaded the SASL users or the superuser's digest, so a user may have been removed."""
+
+
 KerberosExchange = Callable[[bytes], bool]
 """Takes the next token of one client's Kerberos login. Kerberos reads files, so the token is checked outside of the
 turns, and the result is the input `TokenChecked`. Returns False, without a result, if too many tokens wait."""
 
 NewKerberosExchange = Callable[[ConnectionId], KerberosExchange]
 
-ClientInput = Opened | Received | Drained | Closed | TokenChecked
+ClientInput = Opened | Received | Drained | Closed | TokenChecked | LoginsChanged
 
 
 class Replies(msgspec.Struct, gc=False):

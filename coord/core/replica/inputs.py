@@ -6,7 +6,7 @@ from typing import Final, final
 
 import msgspec
 
-from coord.core.frontend.inputs import Closed, Drained, Opened, Received, TokenChecked
+from coord.core.frontend.inputs import Closed, Drained, LoginsChanged, Opened, Received, TokenChecked
 from coord.core.raft.ready import Persist
 from coord.core.raft.types import EntryBatch, MemberId
 from coord.core.replica.disk_requests import HistoryAnswer, SnapshotAnswer
@@ -76,6 +76,7 @@ RareInput = (
     | Drained
     | Closed
     | TokenChecked
+    | LoginsChanged
     | PeerUp
     | PeerLost
     | PeerSending

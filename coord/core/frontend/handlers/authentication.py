@@ -94,6 +94,23 @@ class Authentication:
         self._fail_and_close(connection, xid, Code.SESSION_CLOSED_REQUIRE_SASL_AUTH)
         return True
 
+    # Removed users
+
+    def close_removed_users(self) -> None:
+        """Close the connections of users that the server no longer has. A changed password closes no connection."""
+        users = self._secrets.sasl_users()
+        superuser = _name_in(self._secrets.super_digest())
+        for connection in list(self._connections.table.values()):
+            login = connection.login
+            if removed := [user for user in login.sasl_users if user not in users]:
+                self._close_removed(connection, "sasl DIGEST-MD5", min(removed), "sasl_users")
+            elif removed := [user for user in login.superusers if user != superuser]:
+                self._close_removed(connection, "digest", min(removed), "super_digest_file")
+
+    def _close_removed(self, connection: Connection, scheme: str, user: str, setting: str) -> None:
+        self._report_failure(connection, scheme, f"{user!r} was removed from {setting}, so the client is disconnected")
+        self._connections.close(connection)
+
     # The request `auth`
 
     def _auth(self, connection: Connection, xid: int, frame: bytes) -> None:
@@ -125,8 +142,9 @@ class Authentication:
         super_digest = self._secrets.super_digest()
 
         if is_digest_of(super_digest, credentials):
+            connection.login.superusers |= {_name_in(super_digest)}
             return [SUPER, ("digest", digest)]
-        if super_digest and digest.partition(":")[0] == super_digest.partition(":")[0]:
+        if super_digest and _name_in(digest) == _name_in(super_digest):
             self._report_failure(connection, "digest", "wrong password for the superuser")
         return [("digest", digest)]
 
@@ -148,9 +166,9 @@ class Authentication:
         an empty token, and Kerberos with a ticket."""
         token = GetSASLRequest.decode(frame, BODY).token or b""
         login = connection.login
-        users = self._secrets.sasl_users()
+        has_passwords = self._secrets.has_users_file or bool(self._secrets.sasl_users())
 
-        if not users and self._secrets.kerberos is None:
+        if not has_passwords and self._secrets.kerberos is None:
             self._report_failure(
                 connection, "sasl", "neither sasl_users nor kerberos.keytab is set; the client stays anonymous"
             )
@@ -159,7 +177,7 @@ class Authentication:
             self._check_kerberos_token(connection, xid, token)
         elif token:
             self._check_password(connection, xid, token)
-        elif users:
+        elif has_passwords:
             login.nonce = base64.b64encode(self._entropy(_NONCE_BYTES)).decode()
             self._send_token(connection, xid, digest_md5.challenge(login.nonce))
         else:
@@ -175,6 +193,7 @@ class Authentication:
         except digest_md5.InvalidProof as error:
             self._refuse_sasl(connection, xid, "DIGEST-MD5", str(error))
         else:
+            connection.login.sasl_users |= {user}
             self._accept_sasl(connection, xid, "DIGEST-MD5", user, proof)
 
     def _check_kerberos_token(self, connection: Connection, xid: int, token: bytes) -> None:
@@ -286,3 +305,8 @@ class Authentication:
         connection.caller.identities = session.identities
         if reply is not None:
             self._replies.settle(slot, lambda caller, xid, frame: reply)
+
+
+def _name_in(digest: str) -> str:
+    """Return the user's name in `NAME:BASE64`."""
+    return digest.partition(":")[0]

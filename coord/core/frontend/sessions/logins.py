@@ -15,7 +15,10 @@ class LoginSecrets:
     client that proves to know the password passes every ACL and is an operator (`Caller.is_operator`)."""
 
     sasl_users: Callable[[], Mapping[str, str]] = dict
-    """Function that returns the current passwords for SASL DIGEST-MD5, by user name. Empty: that mechanism is off."""
+    """Function that returns the current passwords for SASL DIGEST-MD5, by user name."""
 
     kerberos: NewKerberosExchange | None = None
     """Begins a client's Kerberos login; None if the server has no keytab."""
+
+    has_users_file: bool = False
+    """Whether the server has a file of SASL users. Without a file and without users, DIGEST-MD5 is off."""
