@@ -12,7 +12,7 @@ from coord.core.replica.messages import PeerMessage
 from coord.server.network.poll import Poll
 from coord.server.network.sockets import PeerSocket
 from coord.server.peers.codec import encode_frame
-from coord.server.security.tls import TlsConnection
+from coord.server.security.tls import CaKeys, TlsConnection
 
 log = logging.getLogger("coord.server")
 
@@ -54,6 +54,14 @@ class PeerSockets:
         """Close the link to `member` because the member has sent an invalid message. The members then dial again."""
         log.warning("closed the link to member %d: %s", member, reason)
         self.drop_peer(member)
+
+    def close_distrusted(self, ca_keys: CaKeys) -> None:
+        """Close the links that rely on a CA that is not among `ca_keys`. A member with a newer certificate dials
+        again."""
+        for peer in list(self._peers.values()):
+            if peer.tls is not None and not peer.tls.is_trusted(ca_keys):
+                log.info("closing the link to member %d: the CA of its certificate is no longer trusted", peer.member)
+                self.lose_peer(peer)
 
     def lose_peer(self, peer: PeerSocket) -> None:
         """Close this link and notify the replica. Do nothing if the link is closed already."""

@@ -353,7 +353,7 @@ class PeerSocket:
         self.socket = sock
         self.member = member
         self._output = SendBuffer(sock, MAX_PEER_OUTPUT_BYTES, partial(owner.want_peer_write, self))
-        self._tls = tls
+        self.tls = tls
         self._splitter = FrameSplitter(MAX_PEER_FRAME_BYTES)
         self._incomplete_since: float | None = None
         """Time of the first read that has not completed the next frame; None if there was no such read."""
@@ -363,7 +363,7 @@ class PeerSocket:
 
     def send(self, frame: bytes) -> bool:
         """Send a frame. Return False if the link must be closed, as `SendBuffer.send` does."""
-        data = frame if self._tls is None else self._tls.encrypt(frame)
+        data = frame if self.tls is None else self.tls.encrypt(frame)
         return data is not None and self._output.send(data)
 
     def on_readable(self, batch: list[Input]) -> int:
@@ -372,10 +372,10 @@ class PeerSocket:
             return 0
 
         # From here on, b"" means that the link has ended, and None that TLS has no data yet.
-        if data and self._tls is not None:
-            data = self._tls.decrypt(data)
-            if self._tls.failure:
-                self._owner.refuse_peer(self.member, f"TLS failed: {self._tls.failure}")
+        if data and self.tls is not None:
+            data = self.tls.decrypt(data)
+            if self.tls.failure:
+                self._owner.refuse_peer(self.member, f"TLS failed: {self.tls.failure}")
                 return 0
         try:
             frames = self._splitter.feed(data or b"")

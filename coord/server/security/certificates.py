@@ -3,27 +3,39 @@
 import ssl
 import time
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
 from coord.server.configuration.settings import ConfigError, PeerTls, TlsSettings
-from coord.server.security.distinguished_names import read_period
+from coord.server.security.distinguished_names import read_period, read_public_key
 from coord.server.security.member_cas import refuse_shared_ca
 from coord.server.security.secret_files import SecretFiles
+from coord.server.security.tls import CaKeys
 from coord.server.security.validity import HOW_TO_RENEW, read_certificates, read_validities
+from coord_protocol.tls_errors import find_certificate_problem, is_key_mismatch
 
-Certificates = SecretFiles[ssl.SSLContext]
-"""The server's TLS context for clients."""
+
+@dataclass(frozen=True, slots=True)
+class ClientTls:
+    """The server's TLS context for clients, and the CAs that this context trusts."""
+
+    context: ssl.SSLContext
+    ca_keys: CaKeys
+
+
+Certificates = SecretFiles[ClientTls]
 
 
 def load_certificates(settings: TlsSettings, peer_tls: PeerTls) -> Certificates:
     """Read the certificates for clients. Raises `ConfigError`, which names the unusable file."""
 
-    def read() -> ssl.SSLContext:
+    def read() -> ClientTls:
         context = create_context(settings)
         refuse_shared_ca(settings, peer_tls)
         _try_handshake(settings, context)
-        return context
+        cas = [] if settings.ca is None else read_certificates("tls.ca", settings.ca)
+        return ClientTls(context, CaKeys(map(read_public_key, cas)))
 
     files = settings.cert, settings.key, settings.ca
     return SecretFiles("the certificates for clients", files, read, partial(read_validities, settings, "tls"))
@@ -59,13 +71,21 @@ def create_context(
         # terminal.
         context.load_cert_chain(cert, key, password="")
     except OSError as error:
+        if (problem := find_certificate_problem(error)) is not None:
+            raise _build_config_error(f"{table}.cert", cert, error, problem) from error
         reason = "expected a private key in PEM, without a password"
-        if isinstance(error, ssl.SSLError) and error.reason == "KEY_VALUES_MISMATCH":
+        if is_key_mismatch(error):
             reason = f"it does not belong to {table}.cert = {str(cert)!r}; give a matching certificate and key"
         raise _build_config_error(f"{table}.key", key, error, reason) from error
 
     if ca is not None:
         _trust(context, f"{table}.ca", ca)
+        # OpenSSL loads such a list, and ignores it. If it checked the list, the list's expiry would refuse all chains.
+        if context.cert_store_stats()["crl"]:
+            raise ConfigError(
+                f"{table}.ca = {str(ca)!r}: the file has a revocation list (CRL), which coord does not check; remove"
+                " the list, and replace the CA to shut out one of its certificates"
+            )
         context.verify_mode = ssl.CERT_REQUIRED
         # Trust every certificate in the file, root or not, as Java does for ZooKeeper.
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN

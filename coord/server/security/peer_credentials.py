@@ -1,27 +1,43 @@
 """Read the certificates with which this member and the other members authenticate each other."""
 
 import ssl
+from collections.abc import Sequence
 from functools import partial
 
 from coord.server.configuration.settings import ConfigError, Settings
 from coord.server.security.certificates import create_context, shake_hands
+from coord.server.security.distinguished_names import read_public_key
 from coord.server.security.member_cas import check_member_certificate, read_member_cas, refuse_shared_ca
 from coord.server.security.secret_files import SecretFiles
-from coord.server.security.tls import StartTls, TlsConnection
+from coord.server.security.tls import CaKeys, TlsConnection
 from coord.server.security.validity import HOW_TO_RENEW, read_validities
 
 
-def load_peer_credentials(settings: Settings) -> SecretFiles[StartTls | None]:
+class PeerCredentials:
+    """One version of the files of `peer_tls`. Implements `StartTls`."""
+
+    def __init__(self, acceptor: ssl.SSLContext, dialler: ssl.SSLContext, member_cas: Sequence[bytes]) -> None:
+        self._acceptor = acceptor
+        self._dialler = dialler
+        self._check = partial(check_member_certificate, member_cas)
+        self.ca_keys = CaKeys(map(read_public_key, member_cas))
+
+    def __call__(self, is_acceptor: bool) -> TlsConnection:
+        context = self._acceptor if is_acceptor else self._dialler
+        return TlsConnection(context, is_server=is_acceptor, check=self._check, ca_keys=self.ca_keys)
+
+
+def load_peer_credentials(settings: Settings) -> SecretFiles[PeerCredentials | None]:
     """Read the files of `peer_tls`; the value is None without them. Raises `ConfigError`, which names the unusable
     file."""
     tls = settings.peer_tls
     files = tls.ca, tls.cert, tls.key
     validities = partial(read_validities, tls, "peer_tls")
-    return SecretFiles("the certificates for other members", files, partial(_load_tls_factory, settings), validities)
+    return SecretFiles("the certificates for other members", files, partial(_read_credentials, settings), validities)
 
 
-def _load_tls_factory(settings: Settings) -> StartTls | None:
-    """Load and test the `peer_tls` files. Return a function that starts TLS on a link; None without `peer_tls`."""
+def _read_credentials(settings: Settings) -> PeerCredentials | None:
+    """Load and test the `peer_tls` files. Return None without `peer_tls`."""
     if settings.peer_tls.cert is None:
         return None
     acceptor_context = create_context(settings.peer_tls, "peer_tls")
@@ -38,9 +54,4 @@ def _load_tls_factory(settings: Settings) -> StartTls | None:
             f" extendedKeyUsage; renew an expired certificate ({HOW_TO_RENEW})"
         ) from error
 
-    check = partial(check_member_certificate, read_member_cas(settings.peer_tls))
-
-    def start(is_acceptor: bool) -> TlsConnection:
-        return TlsConnection(acceptor_context if is_acceptor else dialler_context, is_server=is_acceptor, check=check)
-
-    return start
+    return PeerCredentials(acceptor_context, dialler_context, read_member_cas(settings.peer_tls))

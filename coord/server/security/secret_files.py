@@ -1,9 +1,9 @@
 """Files with certificates or secrets, read at the start and again whenever they change or the operator requests it.
 
 Certificates are renewed while a server runs, so the files are checked every few seconds. New connections use the new
-certificates; existing connections keep the old certificates. If the new files do not match, for example because only
-one of two is written yet, the server logs an error and the old certificates stay in use. The same holds
-for new files with which a handshake in memory fails.
+certificates; existing connections stay open unless their CA is removed (`coord.server.revocations`). If the new files
+do not match, for example because only one of two is written yet, the server logs an error and the old certificates stay
+in use. The same holds for new files with which a handshake in memory fails.
 """
 
 import logging

@@ -20,13 +20,14 @@ record. With OpenSSL's state, a TLS connection takes 24 KB of memory; a plain co
 """
 
 import ssl
+import sys
 import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Final
 
 from coord.core.status import CertificateStatus
-from coord.server.security.distinguished_names import read_period, read_subject
+from coord.server.security.distinguished_names import read_period, read_public_key, read_subject
 from coord.server.security.validity import CLIENT, HOW_TO_RENEW, describe
 
 FIRST_BYTE: Final = b"\x16"
@@ -43,6 +44,9 @@ _PIECE_BYTES: Final = 16 * 1024
 # had at least this average size.
 _LARGE_RECORD_BYTES: Final = 1024
 
+CaKeys = frozenset[bytes]
+"""Public keys of trusted certificates. A key identifies a CA also after the renewal of its certificate."""
+
 
 class TlsConnection:
     """One end of a TLS connection.
@@ -51,10 +55,19 @@ class TlsConnection:
     """
 
     def __init__(
-        self, context: ssl.SSLContext, *, is_server: bool = True, check: Callable[[bytes], None] | None = None
+        self,
+        context: ssl.SSLContext,
+        *,
+        is_server: bool = True,
+        check: Callable[[bytes], None] | None = None,
+        ca_keys: CaKeys = frozenset(),
     ) -> None:
-        """`check` gets the other end's verified certificate before any data is returned. It may raise `ValueError`."""
+        """`check` gets the other end's verified certificate before any data is returned. It may raise `ValueError`.
+
+        `ca_keys` has the CAs that `context` and `check` trust.
+        """
         self._check = check
+        self._ca_keys = ca_keys
         self._encrypted_in = ssl.MemoryBIO()
         self._encrypted_out = ssl.MemoryBIO()
         self._ssl = context.wrap_bio(self._encrypted_in, self._encrypted_out, server_side=is_server)
@@ -74,6 +87,20 @@ class TlsConnection:
     def is_established(self) -> bool:
         """Whether the handshake is complete, as far as this end knows."""
         return self._ssl.version() is not None
+
+    def is_trusted(self, ca_keys: CaKeys) -> bool:
+        """Return whether the other end is still trusted, now that `ca_keys` has the trusted CAs.
+
+        An unfinished handshake and a resumed session have no known chain, so the removal of any CA affects them.
+        """
+        removed = self._ca_keys - ca_keys
+        if not removed:
+            return True
+        try:
+            chain_keys = CaKeys(map(read_public_key, self._read_verified_chain()))
+        except ValueError:
+            return False
+        return bool(chain_keys) and removed.isdisjoint(chain_keys)
 
     def limit_read(self, size: int) -> int:
         """Return how many of `size` bytes the next read from a client may take: see `_LARGE_RECORD_BYTES`."""
@@ -151,6 +178,13 @@ class TlsConnection:
                 raise ValueError(describe(status, time.time()))
             self.certificate = status
         self._is_peer_checked = True
+
+    def _read_verified_chain(self) -> list[bytes]:
+        """Return the certificates from the other end's own to the trusted one, in DER format."""
+        if sys.version_info >= (3, 13):
+            return self._ssl.get_verified_chain()
+        chain = self._ssl._sslobj.get_verified_chain()  # type: ignore[attr-defined]  # private before Python 3.13
+        return [ssl.PEM_cert_to_DER_cert(certificate.public_bytes()) for certificate in chain or ()]
 
     def _decrypt_records(self, received: bytes) -> list[bytes]:
         """Return the content of each complete record. The last item is b"" if the other end has closed the

@@ -1,6 +1,7 @@
 """PEM files of a server: errors in them, and changes at run time."""
 
 import resource
+import subprocess
 import time
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -8,6 +9,9 @@ from pathlib import Path
 
 import pytest
 import trustme
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import (
     BestAvailableEncryption,
     Encoding,
@@ -15,9 +19,11 @@ from cryptography.hazmat.primitives.serialization import (
     load_pem_private_key,
 )
 
-from coord.server.configuration.settings import ConfigError, PeerTls, TlsSettings
+from coord.server.configuration.settings import ConfigError, PeerTls, Settings, TlsSettings
 from coord.server.security.certificates import load_certificates
+from coord.server.security.peer_credentials import load_peer_credentials
 from coord.server.security.validity import describe
+from coord_client.renewal import tls_files
 from tests.certificates import Authority
 
 
@@ -54,6 +60,48 @@ def test_error_names_the_unusable_file_and_the_remedy(authority: Authority, file
         with pytest.raises(ConfigError) as caught:
             load_certificates(broken, PeerTls())
         assert str(caught.value).startswith(expected)
+
+
+@pytest.mark.needs("openssl")
+@pytest.mark.parametrize(
+    ("bits", "digest", "key_name", "words"),
+    [(1024, "sha256", "own.key", "too short"), (2048, "sha1", "own.key", "weak"), (2048, "sha256", "ca.key", "match")],
+)
+def test_weak_certificate_is_not_blamed_on_a_password(
+    bits: int, digest: str, key_name: str, words: str, tmp_path: Path
+) -> None:
+    commands = [
+        "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=ca -out ca.pem -keyout ca.key",
+        f"req -newkey rsa:{bits} -nodes -subj /CN=own -out request -keyout own.key",
+        f"x509 -req -in request -CA ca.pem -CAkey ca.key -set_serial 1 -{digest} -out own.pem",
+    ]
+    for command in commands:
+        subprocess.run(["openssl", *command.split()], cwd=tmp_path, capture_output=True, check=True)
+    cert = tmp_path / "own.pem"
+    key = tmp_path / key_name
+
+    with pytest.raises(ConfigError) as at_server:
+        load_certificates(TlsSettings(cert=cert, key=key), PeerTls())
+    with pytest.raises(ValueError, match=r"own\.pem") as at_client:
+        tls_files(cert=cert, key=key)
+
+    for caught in at_server, at_client:
+        message = str(caught.value).replace(str(tmp_path), "")
+        assert (words in message, "password" in message) == (True, False)
+
+
+def test_revocation_list_among_the_cas_is_refused(files: TlsSettings) -> None:
+    assert files.ca is not None
+    now = datetime.now(UTC)
+    issuer = x509.load_pem_x509_certificate(files.ca.read_bytes()).subject
+    builder = x509.CertificateRevocationListBuilder().issuer_name(issuer).last_update(now).next_update(now)
+    revocations = builder.sign(ec.generate_private_key(ec.SECP256R1()), hashes.SHA256())
+    files.ca.write_bytes(files.ca.read_bytes() + revocations.public_bytes(Encoding.PEM))
+
+    with pytest.raises(ConfigError, match=r"^tls\.ca = .* revocation list"):
+        load_certificates(files, PeerTls())
+    with pytest.raises(ConfigError, match=r"^peer_tls\.ca = .* revocation list"):
+        load_peer_credentials(Settings(peer_tls=PeerTls(files.ca, files.cert, files.key)))
 
 
 async def test_renewed_files_are_used_unless_they_are_invalid(
