@@ -103,7 +103,7 @@ def shared_ca(setup: Setup) -> None:
     authority = Authority(setup.root)
     cert_files = authority.issue("a")
     files = f"ca = '{authority.pem}'\ncert = '{cert_files.cert}'\nkey = '{cert_files.key}'\n"
-    setup.configure(f"[tls]\n{files}[peer_tls]\n{files}")
+    setup.configure(f"[tls]\nrequired = true\n{files}[peer_tls]\n{files}")
 
 
 def used_port(setup: Setup) -> None:
@@ -165,8 +165,10 @@ BROKEN: dict[str, tuple[Callable[[Setup], object], str]] = {
     "option": (lambda setup: setup.give("--election=1ms"), "at least four heartbeats"),
     "variable": (lambda setup: setup.variables.update(COORD_LOG_LEVEL="loud"), "log_level = 'loud'"),
     "variable of ZooKeeper": (lambda setup: setup.variables.update(ZOO_SERVERS="a"), "does not read ZooKeeper's"),
-    "passwords": (lambda setup: setup.give("--sasl-users=/missing"), "/missing"),
-    "keytab": (lambda setup: setup.configure("kerberos.keytab = '/missing'"), "/missing"),
+    "passwords": (lambda setup: setup.give("--sasl-users=/missing", "--required-auth=sasl"), "/missing"),
+    "optional login": (lambda setup: setup.give("--sasl-users=/missing"), "required_auth is missing"),
+    "misspelled protection": (lambda setup: setup.variables.update(COORD_TLS_REQUIRE="1"), "COORD_TLS_REQUIRED"),
+    "keytab": (lambda setup: setup.configure("kerberos.keytab = '/missing'\nrequired_auth = []"), "/missing"),
     "key": (wrong_key, "does not belong to tls.cert"),
     "shared CA": (shared_ca, "both trust the CA"),
     "refused certificate": (certificate_of_another_ca, "members would refuse peer_tls.cert"),
@@ -320,6 +322,7 @@ def test_certificate_for_another_purpose_is_named(setup: Setup, table: str, usag
     request = f"openssl req -x509 -days 30 -newkey ed25519 -nodes -subj /CN=member -addext extendedKeyUsage={usage}"
     subprocess.run([*request.split(), "-out", "cert", "-keyout", "key"], cwd=setup.root, check=True)
     setup.configure(f"[{table}]\nca = 'cert'\ncert = 'cert'\nkey = 'key'")
+    setup.give("--no-tls-required")
 
     checked = setup.check()
 

@@ -5,9 +5,10 @@ from pathlib import Path
 import pytest
 
 from coord.cli.servers.serve import resolve_settings
-from coord.server.configuration.environment import VARIABLES, settings_in, warn_of_misspelled
+from coord.server.configuration.environment import VARIABLES, settings_in
 from coord.server.configuration.keys import KEYS
 from coord.server.configuration.loading import load_settings
+from coord.server.configuration.misspellings import warn_of_misspelled
 from coord.server.configuration.settings import ConfigError, Settings
 from coord.server.monitoring.four_letter_words import DEFAULT_WORDS
 from coord.testing.local.cluster import running
@@ -39,15 +40,50 @@ def test_error_names_the_variable(name: str) -> None:
 
 
 def test_only_misspelled_settings_are_reported(caplog: pytest.LogCaptureFixture) -> None:
-    warn_of_misspelled(["COORD_MEMBER", "COORD_ELECTION", "COORD_ID", "COORD_SERVERS", "COORD_AUTH", "COORD_PORT"])
+    names = ["COORD_MEMBER", "COORD_ELECTION", "COORD_ID", "COORD_SERVERS", "COORD_AUTH", "COORD_PORT"]
 
-    assert [line.split()[-1] for line in caplog.messages] == ["COORD_MEMBERS?", "COORD_TIMING_ELECTION?"]
+    warn_of_misspelled(dict.fromkeys(names, "1"))
+
+    assert [line.split()[-1] for line in caplog.messages] == ["COORD_TIMING_ELECTION?", "COORD_MEMBERS?"]
+
+
+@pytest.mark.parametrize(
+    ("name", "meant"),
+    [
+        ("COORD_TLS_REQUIRE", "COORD_TLS_REQUIRED"),
+        ("COORD_REQUIRE_TLS", "COORD_TLS_REQUIRED"),
+        ("coord_tls_required", "COORD_TLS_REQUIRED"),
+        ("COORD_TLS_CA_FILE", "COORD_TLS_CA"),
+        ("COORD_AUTH_REQUIRED", "COORD_REQUIRED_AUTH"),
+        ("COORD_SASL_USER", "COORD_SASL_USERS"),
+        ("COORD_KEYTAB", "COORD_KERBEROS_KEYTAB"),
+        ("COORD_PEERTLS_CA", "COORD_PEER_TLS_CA"),
+        ("COORD_CLOSE_ROOT", "COORD_CLOSED_ROOT"),
+        ("COORD_AUDITLOG", "COORD_AUDIT_LOG"),
+    ],
+)
+def test_misspelled_protection_is_refused(name: str, meant: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(name, "true")
+
+    with pytest.raises(ConfigError, match=f"^{name} .* {meant},"):
+        resolve_settings(None, {})
+
+
+def test_variables_of_other_programs_are_no_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    kubernetes = "PORT", "TLS_PORT", "TLS_CLIENT_PORT", "PEER_TLS_PORT", "TLS_SERVICE_HOST", "TLS_PORT_2181_TCP"
+    for name in *kubernetes, "SERVERS", "AUTH", "PROFILE", "DEFAULT_ACL", "LOCK_PATH", "KEY", "TLS_DIR", "MEMBER":
+        monkeypatch.setenv(f"COORD_{name}", "10.0.0.1")
+    monkeypatch.setenv("COORD_TLS_REQUIRE", "")
+    monkeypatch.setenv("COORD_AUDIT_LOG_FILE", "audit")  # a script passes its own variable as an option
+
+    assert resolve_settings(None, {"audit_log": "audit"}) == Settings(audit_log=Path("audit"))
 
 
 @pytest.mark.ci
 @pytest.mark.e2e
 async def test_local_cluster_ignores_variables_of_clients(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COORD_TLS_CA", "/nowhere")
+    monkeypatch.setenv("COORD_TLS_CA_FILE", "/nowhere")
 
     async with running(tmp_path, 1) as cluster:
         cluster.check()

@@ -195,7 +195,7 @@ async def test_sdk_gets_the_same_name_from_zookeeper(realm: Any, tmp_path: Path)
     (theirs := tmp_path / "zookeeper").mkdir()
     with (
         zookeeper_server(theirs, f'{MODULE} keyTab="{realm.keytab}" principal="{SERVICE}"', *properties) as zookeeper,
-        coord_server(tmp_path, *options) as coord,
+        coord_server(tmp_path, *options, "--required-auth=none") as coord,
     ):
         for server in zookeeper, coord:
             async with connect(server.address, auth=TICKET) as client:
@@ -205,7 +205,7 @@ async def test_sdk_gets_the_same_name_from_zookeeper(realm: Any, tmp_path: Path)
 
 async def test_keytab_that_blocks_delays_no_other_client(realm: Any, tmp_path: Path) -> None:
     keytab = Path(shutil.copy(realm.keytab, tmp_path / "keytab"))
-    with coord_server(tmp_path, "--kerberos-keytab", str(keytab)) as server:
+    with coord_server(tmp_path, "--kerberos-keytab", str(keytab), "--required-auth=none") as server:
         keytab.unlink()
         os.mkfifo(keytab)  # opening it blocks until there is a writer
 
