@@ -23,6 +23,7 @@ import trio
 
 from coord.admin.four_letter_words import ask, monitor
 from coord.server.configuration.environment import VARIABLES
+from coord.server.configuration.misspellings import find_misspelled
 from coord.server.configuration.zookeeper import zookeeper_variables
 from coord.testing.local.network import Network, open_network
 from coord.testing.local.ports import LOOPBACK, free_ports
@@ -180,7 +181,7 @@ class LocalCluster:
         assert member not in self.processes, f"member {member} was started before"
         self.directory.mkdir(parents=True, exist_ok=True)
 
-        emptied = dict.fromkeys([*NOT_INHERITED, *zookeeper_variables(os.environ)], "")
+        emptied = dict.fromkeys([*NOT_INHERITED, *zookeeper_variables(os.environ), *find_misspelled(os.environ)], "")
         environment = {**emptied, **self.environments.get(member, {})}
         if self._temporary is not None:
             environment.setdefault("TMPDIR", self._temporary)
