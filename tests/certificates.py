@@ -64,7 +64,9 @@ class Authority:
 
 
 def tls_options(authority: Authority, server: CertFiles) -> tuple[str, ...]:
-    return ("--tls-cert", str(server.cert), "--tls-key", str(server.key), "--tls-ca", str(authority.pem))
+    """Return the options of a server that accepts mutual TLS and plain text. A later --tls-required overrides them."""
+    files = "--tls-cert", str(server.cert), "--tls-key", str(server.key), "--tls-ca", str(authority.pem)
+    return *files, "--no-tls-required"
 
 
 def peer_tls_variables(authority: Authority) -> dict[str, str]:

@@ -56,7 +56,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecureServer]:
     users.touch(0o600)
     users.write_text('{"ann": "secret"}')
     address = f"{LOOPBACK}:{free_ports(1)[0]}"
-    options = (*tls_options(authority, authority.issue(LOOPBACK)), "--sasl-users", str(users))
+    options = (*tls_options(authority, authority.issue(LOOPBACK)), "--sasl-users", str(users), "--required-auth=none")
     with serving(coord_command(address, directory, *options), address, directory):
         yield SecureServer(address, tls_files(authority.pem, authority.issue("ann@example.org").both))
 

@@ -26,6 +26,7 @@ def address(tmp_path: Path) -> Iterator[str]:
     command = [
         *(sys.executable, "-m", "coord", "serve", "--data", str(tmp_path / "data"), "--client", address),
         *("--tls-cert", str(cert_files.cert), "--tls-key", str(cert_files.key), "--tls-ca", str(authority.pem)),
+        "--no-tls-required",
     ]
     with serving(command, address, tmp_path):
         yield address

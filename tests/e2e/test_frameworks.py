@@ -155,7 +155,7 @@ def test_fastapi_is_alive_in_an_outage_but_not_after_a_fatal_error(
     users = directory / "users.json"
     users.touch(0o600)
     users.write_text('{"ann": "old"}')
-    command = coord_command(address, directory, "--sasl-users", str(users))
+    command = coord_command(address, directory, "--sasl-users", str(users), "--required-auth=none")
     monkeypatch.setenv("COORD_SERVERS", address)
     monkeypatch.setenv("COORD_AUTH", "sasl:ann:old")
 

@@ -138,7 +138,7 @@ def test_password_is_found_nowhere(tmp_path: Path, tmp_path_factory: pytest.Temp
     digest = users.with_name("super")
     digest.write_text(digest_of(f"super:{PASSWORD}".encode()))
     address = f"127.0.0.1:{free_ports(1)[0]}"
-    options = f"--client {address} --data {tmp_path}/data --audit-log {tmp_path}/audit"
+    options = f"--client {address} --data {tmp_path}/data --audit-log {tmp_path}/audit --required-auth none"
     options += f" --log-level debug --four-letter-words * --sasl-users {users} --super-digest-file {digest}"
     shell, seen = Shell(address), list[bytes]()
 

@@ -47,7 +47,7 @@ def test_server_and_command_take_up_renewed_files(tmp_path: Path, monkeypatch: p
     serve = [
         *(*COORD, "serve", f"--data={tmp_path}/data", f"--client={address}", f"--http={http}"),
         *(f"--tls-cert={volume}/{LOOPBACK}.pem", f"--tls-key={volume}/{LOOPBACK}.key", f"--tls-ca={volume}/ca.pem"),
-        f"--sasl-users={volume}/users",
+        *(f"--sasl-users={volume}/users", "--no-tls-required", "--required-auth=none"),
     ]
 
     def run(*arguments: str) -> str:

@@ -43,5 +43,5 @@ def use(servers: str) -> None:
 async def test_acl_of_sasl_user_is_enforced_on_every_server(tmp_path: Path) -> None:
     users = tmp_path / "users.json"
     users.write_text(json.dumps({"bob": "secret"}))
-    async with running(tmp_path, 3, ("--sasl-users", str(users))) as cluster:
+    async with running(tmp_path, 3, ("--sasl-users", str(users), "--required-auth=none")) as cluster:
         await trio.to_thread.run_sync(use, cluster.servers)

@@ -35,6 +35,7 @@ def address(authority: Authority, tmp_path_factory: pytest.TempPathFactory) -> I
     command = [
         *(sys.executable, "-m", "coord", "serve", "--data", str(directory / "data"), "--client", address),
         *("--tls-cert", str(cert_files.cert), "--tls-key", str(cert_files.key), "--tls-ca", str(authority.pem)),
+        "--no-tls-required",
     ]
     with serving(command, address, directory):
         yield address

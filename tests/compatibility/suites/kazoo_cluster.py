@@ -56,7 +56,8 @@ class CoordCluster(common.ZookeeperCluster):
         self, *, size: int, java_system_properties: Sequence[str], jaas_config: str | None, **_others: object
     ) -> None:
         self._servers = [Server(member) for member in range(1, size + 1)]
-        self._options = ["--reconfig", "--read-only-mode"]
+        # As with the harness's ZooKeeper servers, clients need neither TLS nor a login.
+        self._options = ["--reconfig", "--read-only-mode", "--no-tls-required", "--required-auth=none"]
         self._super_digests = [
             each.removeprefix(SUPER_DIGEST) for each in java_system_properties if each.startswith(SUPER_DIGEST)
         ]
