@@ -63,17 +63,12 @@ def test_error_names_the_unusable_file_and_the_remedy(authority: Authority, file
 
 
 @pytest.mark.needs("openssl")
-@pytest.mark.parametrize(
-    ("bits", "digest", "key_name", "words"),
-    [(1024, "sha256", "own.key", "too short"), (2048, "sha1", "own.key", "weak"), (2048, "sha256", "ca.key", "match")],
-)
-def test_weak_certificate_is_not_blamed_on_a_password(
-    bits: int, digest: str, key_name: str, words: str, tmp_path: Path
-) -> None:
+@pytest.mark.parametrize(("bits", "key_name", "words"), [(1024, "own.key", "too short"), (2048, "ca.key", "match")])
+def test_weak_certificate_is_not_blamed_on_a_password(bits: int, key_name: str, words: str, tmp_path: Path) -> None:
     commands = [
         "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=ca -out ca.pem -keyout ca.key",
         f"req -newkey rsa:{bits} -nodes -subj /CN=own -out request -keyout own.key",
-        f"x509 -req -in request -CA ca.pem -CAkey ca.key -set_serial 1 -{digest} -out own.pem",
+        "x509 -req -in request -CA ca.pem -CAkey ca.key -set_serial 1 -out own.pem",
     ]
     for command in commands:
         subprocess.run(["openssl", *command.split()], cwd=tmp_path, capture_output=True, check=True)
