@@ -19,6 +19,7 @@ from coord_protocol.errors import Code, MarshallingError
 from coord_protocol.extensions import (
     AddRequest,
     AddResponse,
+    AddWithTTLRequest,
     CheckChildrenRequest,
     EnsurePathRequest,
     RaiseSequenceRequest,
@@ -60,6 +61,7 @@ _WRITES: Final[dict[int, tuple[OpCode, type[Record]]]] = {
         (OpCode.RAISE_SEQUENCE, RaiseSequenceRequest),
         (OpCode.ENSURE_PATH, EnsurePathRequest),
         (OpCode.ADD, AddRequest),
+        (OpCode.ADD_WITH_TTL, AddWithTTLRequest),
         (OpCode.SETTLE, SettleRequest),
         (OpCode.CREATE_DELAYED, CreateDelayedRequest),
         (OpCode.CHECK_CHILDREN, CheckChildrenRequest),
@@ -79,6 +81,7 @@ _RESULTS: Final[dict[int, type[Record] | None]] = {
     OpCode.RAISE_SEQUENCE: None,
     OpCode.ENSURE_PATH: None,
     OpCode.ADD: AddResponse,
+    OpCode.ADD_WITH_TTL: AddResponse,
     OpCode.SETTLE: None,
     OpCode.CHECK_CHILDREN: None,
     OpCode.GET_DATA: GetDataResponse,

@@ -83,6 +83,8 @@ class OpCode(IntEnum):
     LIST_ITEMS = 1044
     PUT_TTL = 1045
     GET_TTL = 1046
+    ADD_WITH_TTL = 1047
+    GET_TTL2 = 1048
 
 
 class CreateMode(IntEnum):

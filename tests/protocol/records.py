@@ -5,6 +5,7 @@ from typing import Final
 
 from coord_protocol.extensions import (
     AddRequest,
+    AddWithTTLRequest,
     ChangeMembersRequest,
     CheckChildrenRequest,
     ChildrenPageRequest,
@@ -127,6 +128,7 @@ REQUESTS: Final[dict[OpCode, type[Record]]] = {
     OpCode.LIST_ITEMS: ListItemsRequest,
     OpCode.PUT_TTL: PutTTLRequest,
     OpCode.GET_TTL: GetTTLRequest,
+    OpCode.GET_TTL2: GetTTLRequest,
     OpCode.CONTEND: ContendRequest,
     OpCode.LOCK_STATUS: LockStatusRequest,
     OpCode.FIRST_CONTENDER: FirstContenderRequest,
@@ -137,6 +139,7 @@ REQUESTS: Final[dict[OpCode, type[Record]]] = {
     OpCode.RECALL: RecallRequest,
     OpCode.ENSURE_PATH: EnsurePathRequest,
     OpCode.ADD: AddRequest,
+    OpCode.ADD_WITH_TTL: AddWithTTLRequest,
     OpCode.CLAIM: ClaimRequest,
     OpCode.SETTLE: SettleRequest,
     OpCode.CREATE_DELAYED: CreateDelayedRequest,
@@ -145,7 +148,7 @@ REQUESTS: Final[dict[OpCode, type[Record]]] = {
 
 ONLY_IN_MULTI: Final = (
     *(OpCode.CHECK, OpCode.RAISE_SEQUENCE, OpCode.ENSURE_PATH),
-    *(OpCode.ADD, OpCode.SETTLE, OpCode.CREATE_DELAYED, OpCode.CHECK_CHILDREN),
+    *(OpCode.ADD, OpCode.ADD_WITH_TTL, OpCode.SETTLE, OpCode.CREATE_DELAYED, OpCode.CHECK_CHILDREN),
 )
 """Operations that are not requests of their own."""
 

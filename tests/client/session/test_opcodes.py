@@ -10,6 +10,7 @@ from coord_protocol.requests import OpCode
 NEITHER_READ_NOR_ACQUIRING: Final = {
     OpCode.ADD,
     OpCode.ADD_WATCH,
+    OpCode.ADD_WITH_TTL,
     OpCode.CHANGE_MEMBERS,
     OpCode.CHECK,
     OpCode.CHECK_CHILDREN,

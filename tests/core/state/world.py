@@ -231,6 +231,10 @@ def adding(path: str, amount: str = "1", default: str = "0", *, is_float: bool =
     return make.command(bodies.Add(path, amount, default, is_float))
 
 
+def adding_with_ttl(path: str, ttl_ms: int, amount: str = "1") -> bytes:
+    return make.command(bodies.AddWithTtl(path, amount, default="0", is_float=False, ttl_ms=ttl_ms))
+
+
 def delaying(path: str, delay_ms: int, data: bytes = b"", acl: AclList = ANYONE) -> bytes:
     return make.command(bodies.CreateDelayed(path, data, bodies.logged_acl(acl), delay_ms))
 

@@ -134,6 +134,7 @@ class ReadHandler:
             OpCode.FIRST_CONTENDER: self._first_contender,
             OpCode.LIST_ITEMS: self._list_items,
             OpCode.GET_TTL: self._get_ttl,
+            OpCode.GET_TTL2: partial(self._get_ttl, remaining_ms=Znode.remaining_ttl_ms),
             OpCode.GET_ACL: self._get_acl,
             OpCode.GET_ALL_CHILDREN_NUMBER: self._get_all_children_number,
             OpCode.READ_QUOTAS: partial(read_quotas, machine),
@@ -304,13 +305,15 @@ class ReadHandler:
             yield None
         return self._error(xid, Code.NO_NODE)
 
-    def _get_ttl(self, caller: Caller, xid: int, frame: bytes) -> bytes:
+    def _get_ttl(
+        self, caller: Caller, xid: int, frame: bytes, remaining_ms: Callable[[Znode, int], int] = Znode.remaining_ms
+    ) -> bytes:
         request = GetTTLRequest.decode(frame, BODY)
         found = self._look_up(caller, request.path, READ)
         if isinstance(found, Code):
             return self._error(xid, found)
         data = None if request.omits_data else found.data
-        return self._ok(xid, GetTTLResponse(found.ttl_ms, found.remaining_ms(self._machine.clock_ms), data))
+        return self._ok(xid, GetTTLResponse(found.ttl_ms, remaining_ms(found, self._machine.clock_ms), data))
 
     def _get_acl(self, caller: Caller, xid: int, frame: bytes) -> bytes:
         found = self._look_up(caller, GetACLRequest.decode(frame, BODY).path, READ | ADMIN)

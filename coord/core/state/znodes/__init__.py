@@ -6,6 +6,7 @@ indexes            the values that are derived from the znodes; it holds `sizes`
 znode_operations   create, delete, set_data, set_acl and check: the permissions, and the order of the checks
 transaction        several changes with one zxid, of which all take effect or none
 multi              the operations of a multi
+counters           the additions to the number in a znode's data
 acl                the permissions of znodes
 applications       the certificates that are admitted, and the boundaries of the applications' subtrees
 system             the rules for /zookeeper and the znodes below it

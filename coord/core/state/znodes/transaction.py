@@ -210,6 +210,13 @@ class Transaction:
         tree.remove(path, parent_path, parent, self.zxid)
         self._on_deleted(path, znode, parent_path, parent, order)
 
+    def set_ttl(self, path: str, ttl_ms: int) -> None:
+        """Give an existing znode a TTL that begins now, or make it persistent if `ttl_ms` is 0."""
+        tree = self.tree
+        old = tree.znodes[path]
+        tree.replace_expiry(path, replace(old, expiry=Expiry(ttl_ms), renewed_ms=tree.clock_ms if ttl_ms else 0))
+        self._on_revert.append((tree.replace_expiry, (path, old)))
+
     def set_queue_fields(self, path: str, attempts: int, due_ms: int, availability: int) -> None:
         """Set the three `Znode` fields that only queue items and their claims use. Clients see no change of the
         znode."""

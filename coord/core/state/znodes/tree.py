@@ -192,6 +192,12 @@ class Tree:
         self.znodes[path] = znode
         self.indexes.track(path, znode)
 
+    def replace_expiry(self, path: str, znode: Znode) -> None:
+        """Replace a znode by a znode that differs only in `expiry` and `renewed_ms`."""
+        self.znodes[path] = znode
+        self.indexes.expirable.pop(path, None)
+        self.indexes.track(path, znode)
+
     def replace_queue_fields(self, path: str, znode: Znode) -> None:
         """Replace an item or a claim by a znode that differs only in `attempts`, `due_ms` and `availability`."""
         self.znodes[path] = znode

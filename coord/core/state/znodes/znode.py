@@ -175,7 +175,11 @@ class Znode(msgspec.Struct, frozen=True, gc=False):
 
     def remaining_ms(self, clock_ms: int) -> int:
         """Return the time until the TTL has passed: 0 if it has passed, and -1 if the znode has children or no TTL."""
-        if not self.ttl_ms or self.child_count:
+        return -1 if self.child_count else self.remaining_ttl_ms(clock_ms)
+
+    def remaining_ttl_ms(self, clock_ms: int) -> int:
+        """Like `remaining_ms`, but disregard the children. They keep a counter's znode alive, but not its value."""
+        if not self.ttl_ms:
             return -1
         first_expired_ms = self.renewed_ms + self.ttl_ms + 1
         return max(0, first_expired_ms - clock_ms)
