@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from contextlib import AbstractAsyncContextManager
+from types import EllipsisType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from coord_client._grants.grant import DEFAULT_GRACE_PERIOD
@@ -367,7 +368,7 @@ class Client(BaseClient):
     def counter(self, path: str, *, default: int = ..., ttl: float | None = ...) -> Counter[int]: ...
     @overload
     def counter(self, path: str, *, default: float, ttl: float | None = ...) -> Counter[float]: ...
-    def counter(self, path: str, *, default: float = 0, ttl: float | None = None) -> Counter[Any]:
+    def counter(self, path: str, *, default: float = 0, ttl: float | EllipsisType | None = ...) -> Counter[Any]:
         """Return a shared counter that clients can change atomically.
 
             await client.counter("/visits").add(1)
@@ -378,7 +379,8 @@ class Client(BaseClient):
 
         - `path`: the counter's znode.
         - `default`: the initial value. Its type, `int` or `float`, is the type of the counter.
-        - `ttl`: seconds without an addition after which the counter returns to `default`; None for never.
+        - `ttl`: seconds without an addition after which the counter returns to `default`; None for never. Each addition
+          applies it. If it is omitted, a new counter has no TTL, and an addition to a counter with a TTL is refused.
 
         Returns a `Counter`.
         """

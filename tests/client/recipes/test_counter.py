@@ -146,20 +146,6 @@ async def test_expired_counter_leaves_only_the_parents_that_it_has_not_created()
         assert await client.get_children("/limits") == []
 
 
-@on_asyncio
-async def test_counter_never_resets_if_its_znode_was_created_without_a_ttl() -> None:
-    server = InlineServer()
-    async with client_of(server) as client:
-        await client.counter("/older").add(1)
-        counters = [client.counter(path, ttl=5) for path in ("/failed/ann/10.0.0.1", "/failed/ann", "/older")]
-        for counter in counters:
-            await counter.add(1)
-
-        await server.prune()
-
-        assert [await counter.value() for counter in counters] == [0, 1, 2]
-
-
 @pytest.mark.parametrize("number", [nan, inf, -inf])
 async def test_counter_refuses_numbers_that_are_not_finite(number: float) -> None:
     async with client_of(InlineServer()) as client:
