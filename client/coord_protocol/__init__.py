@@ -9,7 +9,8 @@ printable   escapes untrusted text for terminals and logs
 paths       rules for znode paths
 address     server addresses in the form HOST:PORT
 dns         host name lookups
-renewable   certificates and passwords that are reloaded; only this module and `dns` do I/O
+renewable   certificates and passwords that are reloaded; only this module, `dns` and `text_files` do I/O
+text_files  the reading of settings, profiles and passwords
 jute        the encoding; codecs are compiled from the declarations of records
 records     Stat, ACL, watch events
 requests    all opcodes, and ZooKeeper's records

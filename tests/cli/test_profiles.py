@@ -124,7 +124,7 @@ def test_child_process_gets_no_credentials_of_another_cluster(
     [
         (PROFILES, "no profile [p]; it has: default, other, anywhere"),
         (b"[p", "invalid TOML"),
-        (b"\xff", "invalid TOML"),
+        ("[p]".encode("utf-16"), "expected UTF-8 text"),
         (b"servers = 'a'", "servers is outside of a profile"),
         (b"p.tls-ca = 'ca.pem'", "p.tls-ca: unknown key"),
         (b"p.tls_ca = true", "p.tls_ca: expected a quoted string"),

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from coord_client._profiles.values import KEYS, LIST_KEYS, TLS_FILE_KEYS, parse_option
+from coord_protocol.text_files import NotUtf8, read_text
 
 DEFAULT_PROFILE: Final = "default"
 
@@ -75,9 +76,11 @@ def _is_world_readable(file: Path) -> bool:
 
 def _read_file(file: Path) -> dict[str, dict[str, object]]:
     try:
-        profiles = tomllib.loads(file.read_text(encoding="utf-8"))
+        profiles = tomllib.loads(read_text(file))
     except OSError as error:
         raise ValueError(f"{file}: {error.strerror}; profiles are read from this file") from None
+    except NotUtf8 as error:
+        raise ValueError(f"{file}: {error}") from None
     except ValueError as error:
         raise ValueError(f"{file}: invalid TOML: {error}") from None
     for name, profile in profiles.items():

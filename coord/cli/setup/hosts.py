@@ -14,6 +14,7 @@ from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.setup.folder import encode_toml
 from coord.core.raft.membership import MAX_MEMBER_ID
 from coord_protocol.address import MAX_PORT, Address
+from coord_protocol.text_files import NotUtf8, read_text
 
 HOSTS: Final = "hosts.toml"
 
@@ -89,11 +90,13 @@ class Hosts:
         """Read the list in a cluster's folder. Raises `Failure`."""
         file = folder / HOSTS
         try:
-            document = tomli.loads(file.read_text(encoding="utf-8"))
+            document = tomli.loads(read_text(file))
             return cls._from_document(document)
         except OSError as error:
             remedy = f"if --folder is right, restore the file from a copy, or write it with {_FORMAT}"
             raise Failure(f"{file}: {error.strerror}; {remedy}", ExitCode.NO) from None
+        except NotUtf8 as error:
+            raise Failure(f"{file}: {error}", ExitCode.NO) from None
         except ValueError as error:
             raise Failure(f"{file}: {error}; correct the file", ExitCode.NO) from None
 

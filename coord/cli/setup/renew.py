@@ -194,7 +194,7 @@ def _set_keys(file: Path, values: Mapping[str, str]) -> None:
     old_content = file.read_bytes()
     content = old_content
     for key, value in values.items():
-        pattern = rf'(?m)^{re.escape(key)} = ".*?"'
+        pattern = rf'(?m)(?:^|(?<=^\xef\xbb\xbf)){re.escape(key)} = ".*?"'  # a byte order mark may begin the first line
         match = re.search(pattern.encode(), content)
         if match is not None:
             assignment = encode_toml({key: value}).rstrip()

@@ -3,6 +3,7 @@
 import json
 import os
 import sys
+from codecs import BOM_UTF8
 
 import click
 
@@ -101,8 +102,10 @@ def digest(*, user: str) -> None:
     elif click.get_current_context().find_object(ClusterOptions):  # inside `coord shell`
         raise click.UsageError("commands in the shell cannot read stdin: run `coord acl digest` outside")
     else:
-        password = sys.stdin.buffer.readline().rstrip(b"\r\n")
+        password = sys.stdin.buffer.readline().removeprefix(BOM_UTF8).rstrip(b"\r\n")
 
     if not password:
         raise click.UsageError("the password is empty; write it to stdin")
+    if b"\0" in password:  # no option, variable or profile could give such a password
+        raise click.UsageError("the password contains a NUL byte, as UTF-16 text does; write it to stdin as UTF-8")
     click.echo(digest_of(user.encode() + b":" + password))

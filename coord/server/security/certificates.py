@@ -73,7 +73,7 @@ def create_context(
     except OSError as error:
         if (problem := find_certificate_problem(error)) is not None:
             raise _build_config_error(f"{table}.cert", cert, error, problem) from error
-        reason = "expected a private key in PEM, without a password"
+        reason = "expected a private key in PEM, without a password, in a UTF-8 file"
         if is_key_mismatch(error):
             reason = f"it does not belong to {table}.cert = {str(cert)!r}; give a matching certificate and key"
         raise _build_config_error(f"{table}.key", key, error, reason) from error
@@ -141,7 +141,7 @@ def _trust(context: ssl.SSLContext, name: str, path: Path) -> None:
     try:
         context.load_verify_locations(path)
     except OSError as error:
-        raise _build_config_error(name, path, error, "expected certificates in PEM") from error
+        raise _build_config_error(name, path, error, "expected certificates in PEM, in a UTF-8 file") from error
 
 
 def _build_config_error(name: str, path: Path, error: OSError, reason: str) -> ConfigError:
