@@ -7,8 +7,9 @@ import pytest
 import trustme
 from click.testing import CliRunner, Result
 
+from coord.cli import COMMANDS, main
 from coord.cli.common.acl_option import format_acl
-from coord.cli.common.cluster import ClusterOptions, connection_options
+from coord.cli.common.cluster import WHOLE_CLUSTER_COMMANDS, ClusterOptions, connection_options
 from tests.docs.reader import examples_in
 
 PROFILES = b"""
@@ -174,30 +175,76 @@ def test_default_acl_comes_from_option_variable_or_profile(
     assert CliRunner().invoke(show_acl, options, env=variables).stdout == expected
 
 
+ROOTS = b"""
+default = {servers = "a,b,localhost:7/shop"}
+shop = {servers = "a,b/shop"}
+plain = {servers = "a,b/"}
+"""
+
+
 @pytest.mark.parametrize(
-    ("line", "is_warned"),
+    ("line", "is_refused"),
     [
         ("COORD_PROFILE=shop COORD_SERVERS=a", True),
-        ("COORD_PROFILE=shop --servers a", True),
+        ("COORD_PROFILE=shop --servers x", True),
         ("--profile shop --servers a", True),
+        ("--servers a", True),
+        ("--servers A,x", True),
+        ("--servers 127.0.0.1:7", True),
+        ("COORD_SERVERS=a", True),
+        ("COORD_SERVERS=x,y/shop --servers x", True),
         ("--profile shop --servers a/shop", False),
         ("--profile shop --servers a/", False),
         ("--profile shop COORD_SERVERS=a", False),
-        ("--profile plain --servers a", False),
-        ("--profile serverless", False),
-        ("--servers a", False),
+        ("--profile plain --servers a COORD_SERVERS=a/shop", False),
+        ("--servers a/other", False),
+        ("--servers x", False),
+        ("COORD_SERVERS=x/shop --servers y", False),
+        ("COORD_SERVERS=in:valid --servers y", False),
     ],
 )
-def test_dropped_root_of_a_named_profile_causes_a_warning(line: str, is_warned: bool, tmp_path: Path) -> None:
-    profiles = b"""
-    default = {servers = "a,b/shop"}
-    shop = {servers = "a,b/shop"}
-    plain = {servers = "a,b/"}
-    serverless = {default_acl = "world:anyone:r"}
-    """
+def test_servers_that_drop_a_root_are_refused(line: str, is_refused: bool, tmp_path: Path) -> None:
+    result = run(tmp_path, ROOTS, line)
 
-    result = run(tmp_path, profiles, line)
+    assert result.exit_code == (2 if is_refused else 0)
+    assert ("append /shop" in result.stderr) == is_refused
 
-    assert result.exit_code == 0
-    assert bool(result.stderr) == ("append /shop" in result.stderr) == is_warned
-    assert ("COORD_SERVERS" in result.stderr) == (is_warned and "COORD_SERVERS" in line)
+
+@pytest.mark.parametrize(
+    ("command", "is_refused"),
+    [("status", False), ("member list", False), ("admin snapshot", False), ("ls /", True), ("lease list", True)],
+)
+def test_only_commands_with_paths_need_the_root(
+    command: str, is_refused: bool, tmp_path: Path, coord_address: str
+) -> None:
+    (tmp_path / "coord.toml").write_text(f'default.servers = "{coord_address}/shop"')
+
+    result = CliRunner().invoke(main, f"{command} --servers {coord_address}", env={"XDG_CONFIG_HOME": str(tmp_path)})
+
+    assert ("append /shop" in result.stderr) == is_refused
+
+
+def test_commands_for_the_whole_cluster_exist() -> None:
+    assert WHOLE_CLUSTER_COMMANDS.issubset(COMMANDS)
+
+
+@pytest.mark.parametrize(
+    ("default", "line", "expected"),
+    [
+        ("", "--profile login COORD_SERVERS=x", None),
+        ("", "--profile login COORD_SERVERS=127.0.0.1/shop", None),
+        ("servers = 'x'", "--profile login", None),
+        ("servers = 'x'", "COORD_PROFILE=login", None),
+        ("servers = 'x'", "COORD_PROFILE=login COORD_SERVERS=y", "y pw"),
+        ("servers = 'x'", "--profile login --servers y COORD_SERVERS=z", "y pw"),
+        ("servers = 'x'", "--profile login COORD_SERVERS=localhost", "127.0.0.1:2181 pw"),
+        ("servers = 'localhost'", "--profile login", "127.0.0.1:2181 pw"),
+        ("", "--profile login", "127.0.0.1:2181 pw"),
+    ],
+)
+def test_profile_without_servers_does_not_replace_the_users_servers_by_this_machine(
+    default: str, line: str, expected: str | None, tmp_path: Path
+) -> None:
+    result = run(tmp_path, f"[login]\nauth = 'digest:pw'\n[default]\n{default}".encode(), line)
+
+    assert (result.exit_code, result.stdout) == ((2, "") if expected is None else (0, expected))

@@ -72,8 +72,8 @@ async def test_credentials_of_a_profile_are_withheld_from_other_servers() -> Non
             assert client.session.handshake.credentials == []
 
 
-async def test_hosts_that_drop_the_root_of_a_profile_cause_a_warning() -> None:
-    with pytest.warns(RuntimeWarning, match="append /app to keep it"):
+async def test_hosts_that_drop_the_root_of_a_profile_are_refused() -> None:
+    with pytest.raises(ValueError, match="append /app to keep it"):
         async with open_client("a:1", profile="default", dial=InlineServer().dial):
             pass
 

@@ -1,6 +1,7 @@
 """Connection options from environment variables and profiles, for `connect` and for the command line.
 
     settings   chooses between the caller's arguments, the variables and the profile
+    servers    compares lists of servers and their roots
     file       reads `~/.config/coord.toml`
     values     parses the text of each option
 

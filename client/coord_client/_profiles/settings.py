@@ -13,6 +13,14 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from coord_client._profiles.file import is_file_name, read_profile
+from coord_client._profiles.servers import (
+    DEFAULT_SERVERS,
+    LOCAL_HOSTS,
+    has_other_servers,
+    is_default_tree,
+    refuse_dropped_root,
+    shares_a_server,
+)
 from coord_client._profiles.values import KEYS, LIST_KEYS, TLS_FILE_KEYS, parse_option
 from coord_client.renewal import Renewable, read_tls_files
 from coord_protocol.address import parse_hosts
@@ -21,8 +29,6 @@ from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
 if TYPE_CHECKING:
     from ssl import SSLContext
 
-DEFAULT_SERVERS: Final = "127.0.0.1:2181"
-LOCAL_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
 OPTIONS: Final = (*KEYS, "profile")
 VARIABLES: Final = {name: f"COORD_{name.upper()}" for name in OPTIONS}
 """Environment variable of each option."""
@@ -49,6 +55,7 @@ def choose_settings(
     warn: Callable[[str], None],
     format_option: Callable[[str], str] = str,
     has_tls: bool = False,
+    uses_root: bool = True,
 ) -> ConnectSettings:
     """Fill in the options that the caller has not given, from the variables and the profile. Raises `ValueError`.
 
@@ -56,23 +63,22 @@ def choose_settings(
     `warn`: called with the text of each warning.
     `format_option`: converts an option's key to its name in messages.
     `has_tls`: whether the caller uses TLS even without TLS files.
+    `uses_root`: False if the caller works on the whole cluster, so that it does no harm to drop a root.
     """
     given = _collect_given_options(explicit)
     profile = read_profile(given.get("profile"), warn)
-    if "profile" not in given and _has_other_servers(given.get("servers"), profile.get("servers")):
+    if "servers" not in given and "servers" not in profile and "profile" in given:
+        _refuse_local_fallback(given["profile"], format_option)
+    if "servers" in given and uses_root:
+        _refuse_dropped_roots(explicit, given, profile)
+
+    if "profile" not in given and has_other_servers(given.get("servers"), profile.get("servers")):
         # The default profile describes other servers, so it does not apply.
         if not has_tls:
             _refuse_tls_downgrade(given, profile, format_option)
         profile = {}
     values: dict[str, Any] = {"servers": DEFAULT_SERVERS} | profile | given
     servers = values["servers"]
-
-    # Without its root, an application would take other locks than its other processes. A final "/" is intended.
-    if "profile" in given and "servers" in profile and "/" not in servers:
-        _, root = parse_hosts(profile["servers"])
-        if root:
-            source = servers if "servers" in explicit else f"{VARIABLES['servers']}={servers}"
-            warn(f"{source} replaces the profile's servers and their root; append {root} to keep it, or / to drop it")
 
     # Drop credentials from a variable or a profile if they are meant for other servers.
     auth = values.get("auth", ())
@@ -115,6 +121,41 @@ def _collect_given_options(explicit: Mapping[str, Any]) -> dict[str, Any]:
     if is_file_name(given.get("profile", "")):  # the program, or a child process, may change its directory
         given["profile"] = os.path.abspath(os.path.expanduser(given["profile"]))
     return given
+
+
+def _refuse_local_fallback(name: str, format_option: Callable[[str], str]) -> None:
+    """Raise an error if a named profile without servers would lead to this machine instead of the user's servers."""
+    variable = VARIABLES["servers"]
+    variable_servers = os.environ.get(variable)
+    if variable_servers:
+        if not is_default_tree(variable_servers):
+            raise ValueError(
+                f"the profile {name} has no servers, and {format_option('profile')} turns {variable} off; add `servers`"
+                f" to the profile, or select it with {VARIABLES['profile']}"
+            )
+        return
+
+    default_servers = read_profile(None, lambda warning: None).get("servers")
+    if default_servers and not is_default_tree(default_servers):
+        raise ValueError(
+            f"the profile {name} has no servers, and does not inherit those of [default]; add `servers` to the profile"
+        )
+
+
+def _refuse_dropped_roots(explicit: Collection[str], given: Mapping[str, Any], profile: Mapping[str, Any]) -> None:
+    """Raise an error if the given servers lack the root that the variable or the profile has for their cluster."""
+    servers = given["servers"]
+    variable = VARIABLES["servers"]
+    variable_servers = os.environ.get(variable, "")
+    if "profile" not in explicit and shares_a_server(servers, variable_servers):
+        refuse_dropped_root(servers, variable_servers, variable)
+
+    profile_servers = profile.get("servers")
+    if profile_servers and ("profile" in given or shares_a_server(servers, profile_servers)):
+        source = f"the profile {given.get('profile', '[default]')}"
+        if "servers" not in explicit:
+            source += f", whose servers {variable} replaces"
+        refuse_dropped_root(servers, profile_servers, source)
 
 
 def _build_child_environment(
@@ -176,19 +217,7 @@ def _find_foreign_sources(
             meant_for["profile"] = variable_servers
         else:  # the profile is [default]
             meant_for["profile"] = DEFAULT_SERVERS
-    return {source: meant for source, meant in meant_for.items() if _has_other_servers(servers, meant)}
-
-
-def _has_other_servers(servers: str | None, meant: str | None) -> bool:
-    """Return whether `servers` contains an address that is not in `meant`. Return False if either list is missing."""
-    if not servers or not meant:
-        return False
-    try:
-        addresses, _ = parse_hosts(servers)
-        meant_addresses, _ = parse_hosts(meant)
-    except ValueError:  # COORD_SERVERS is invalid, and was not checked because the caller has given servers
-        return True
-    return not set(addresses).issubset(meant_addresses)
+    return {source: meant for source, meant in meant_for.items() if has_other_servers(servers, meant)}
 
 
 def _refuse_tls_downgrade(

@@ -37,7 +37,8 @@ from coord.platform.unix_tool import SIGNAL_CHECK_INTERVAL
 from coord_client import ACL, OPEN_ACL_UNSAFE, Client, SessionState
 from coord_client._connecting import open_client
 from coord_client._operations.policies import read_crdt_type
-from coord_client._profiles.settings import DEFAULT_SERVERS, OPTIONS, choose_settings
+from coord_client._profiles.servers import DEFAULT_SERVERS
+from coord_client._profiles.settings import OPTIONS, choose_settings
 from coord_client._profiles.values import check_servers, parse_credentials
 from coord_client.renewal import Renewable
 from coord_protocol.address import Address, parse_hosts
@@ -57,6 +58,22 @@ ELECTION_POLL: Final = 0.05  # seconds; one heartbeat
 STATUS_TIMEOUT: Final = 2.0  # seconds to connect to one server, again for an election, and again for its status
 DIAGNOSIS_TIMEOUT: Final = 1.0  # seconds to wait for a status that explains an error; it takes a few milliseconds
 WAIT_REPORT_INTERVAL: Final = 10.0  # seconds between checks of why a command waits; an election takes far less
+
+WHOLE_CLUSTER_COMMANDS: Final = frozenset(
+    {
+        "status",
+        "top",
+        "doctor",
+        "session",
+        "member",
+        "backup",
+        "verify",
+        "quota",
+        "admin snapshot",
+        "admin erase-history",
+    }
+)
+"""Commands that work on servers, or only with whole paths. They may be given servers without a profile's root."""
 
 T = TypeVar("T")
 Work = Callable[[Client], Awaitable[T]]
@@ -478,6 +495,7 @@ def read_cluster_options(context: click.Context) -> ClusterOptions:
             {name: context.params[name] for name in typed if name in context.params},
             warn=lambda text: click.echo(f"warning: {text}", err=True),
             format_option=_format_option_name,
+            uses_root=not _is_for_whole_cluster(context),
         )
     return ClusterOptions(
         settings.servers,
@@ -487,6 +505,14 @@ def read_cluster_options(context: click.Context) -> ClusterOptions:
         tls=settings.tls,
         environment=settings.environment,
     )
+
+
+def _is_for_whole_cluster(context: click.Context) -> bool:
+    """Return whether a command, or a group that contains it, is in `WHOLE_CLUSTER_COMMANDS`."""
+    if context.parent is None:
+        return False
+    name = context.command_path.removeprefix(context.find_root().command_path).strip()
+    return name in WHOLE_CLUSTER_COMMANDS or _is_for_whole_cluster(context.parent)
 
 
 def _format_option_name(name: str) -> str:

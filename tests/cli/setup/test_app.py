@@ -326,7 +326,7 @@ def test_application_reads_what_the_operator_writes_and_no_other_client_does(fol
     findings = as_operator(folder, "doctor", "--json").document["findings"]
     assert not [each for each in findings if "ACL" in each["check"] and "/reader" in each["message"]]
     for other in neighbour, folder / "member-1/profile.toml":
-        assert coord("get", "/reader/config", "--profile", other, "--servers", address).code == 4
+        assert coord("get", "/reader/config", "--profile", other, "--servers", f"{address}/").code == 4
 
 
 def test_application_is_no_operator_on_the_machine_of_the_server(folder: Path) -> None:
