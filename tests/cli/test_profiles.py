@@ -8,8 +8,8 @@ import trustme
 from click.testing import CliRunner, Result
 
 from coord.cli import COMMANDS, main
-from coord.cli.common.acl_option import format_acl
 from coord.cli.common.cluster import WHOLE_CLUSTER_COMMANDS, ClusterOptions, connection_options
+from coord_client._profiles.values import format_acl
 from tests.docs.reader import examples_in
 
 PROFILES = b"""
@@ -173,6 +173,34 @@ def test_default_acl_comes_from_option_variable_or_profile(
     variables = {"XDG_CONFIG_HOME": str(tmp_path), "COORD_DEFAULT_ACL": variable}
 
     assert CliRunner().invoke(show_acl, options, env=variables).stdout == expected
+
+
+@pytest.mark.parametrize(
+    ("variables", "options", "expected"),
+    [
+        ({}, ["--default-acl", "auth::rw", "--default-acl", "x509:CN=Ann Lee:r"], "auth::rw|x509:CN=Ann Lee:r"),
+        ({"COORD_DEFAULT_ACL": "world:anyone:cdrwa"}, ["--default-acl", "auth::r"], "auth::r"),
+        ({"COORD_DEFAULT_ACL": "world:anyone:cdrwa"}, ["--profile", "p"], "auth::cdrwa"),
+        ({}, ["--profile", "p", "--servers", "other", "--auth", "digest:typed"], "auth::cdrwa"),
+    ],
+)
+def test_child_process_gets_the_default_acl(
+    tmp_path: Path, variables: dict[str, str], options: list[str], expected: str
+) -> None:
+    seen: list[ClusterOptions] = []
+
+    @click.command()
+    @connection_options
+    def record(cluster: ClusterOptions) -> None:
+        seen.append(cluster)
+
+    (tmp_path / "coord.toml").write_text("p = {servers = 'a', auth = 'digest:pw', default_acl = 'auth::cdrwa'}")
+    variables = {"XDG_CONFIG_HOME": str(tmp_path), **variables}
+
+    CliRunner().invoke(record, options, env=variables)
+    CliRunner().invoke(record, env={**variables, **seen[0].environment})
+
+    assert "|".join(map(format_acl, seen[1].default_acl)) == expected
 
 
 ROOTS = b"""

@@ -21,7 +21,7 @@ from coord_client._profiles.servers import (
     refuse_dropped_root,
     shares_a_server,
 )
-from coord_client._profiles.values import KEYS, LIST_KEYS, TLS_FILE_KEYS, parse_option
+from coord_client._profiles.values import KEYS, LIST_KEYS, TLS_FILE_KEYS, format_acl, parse_option, split_acl
 from coord_client.renewal import Renewable, read_tls_files
 from coord_protocol.address import parse_hosts
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
@@ -169,9 +169,12 @@ def _build_child_environment(
                 environment[VARIABLES[name]] = ""
 
     for name, value in values.items():
-        if name in ("auth", "default_acl"):  # an ACL entry with the scheme `auth` needs the credentials
-            continue
-        environment[VARIABLES[name]] = os.path.abspath(value) if name in TLS_FILE_KEYS else value
+        if name == "default_acl":  # a child without credentials fails to use the scheme `auth`, and so leaks nothing
+            environment[VARIABLES[name]] = " ".join(map(format_acl, value))
+        elif name in TLS_FILE_KEYS:
+            environment[VARIABLES[name]] = os.path.abspath(value)
+        elif name != "auth":
+            environment[VARIABLES[name]] = value
 
     # The child gets our servers, so it must not inherit credentials that are meant for other servers.
     for name in foreign_sources:
@@ -193,6 +196,8 @@ def _read_variable(name: str) -> Any:
     text = os.environ.get(variable)
     if not text:
         return None
+    if name == "default_acl":
+        return parse_option(name, split_acl(text), variable)
     texts = text.split() if name in LIST_KEYS else [text]
     return parse_option(name, texts, variable)
 

@@ -47,6 +47,28 @@ def parse_acl(text: str) -> ACL:
     return ACL(permissions, scheme, name)
 
 
+def format_acl(acl: ACL) -> str:
+    """Format an entry as ZooKeeper's shell does.
+
+    >>> format_acl(ACL(31, "world", "anyone")), format_acl(ACL(3, "ip", "10.0.0.0/8"))
+    ('world:anyone:cdrwa', 'ip:10.0.0.0/8:rw')
+    """
+    return f"{acl.scheme}:{acl.id}:{format_permissions(acl)}"
+
+
+def format_permissions(acl: ACL) -> str:
+    return "".join(letter for letter, bit in LETTERS.items() if acl.perms & bit)
+
+
+def split_acl(text: str) -> list[str]:
+    """Split the value of COORD_DEFAULT_ACL into its entries. An id, such as a certificate's subject, may have spaces.
+
+    >>> split_acl(" x509:CN=Ann Lee:cdrwa  world:anyone:r invalid")
+    ['x509:CN=Ann Lee:cdrwa', 'world:anyone:r', 'invalid']
+    """
+    return re.findall(r"[^:\s]+:.*?:[cdrwa]*(?!\S)|\S+", text)
+
+
 def check_servers(text: str) -> str:
     """Check servers in the form `host:port,host:port/chroot`, and return them unchanged."""
     if _is_path(text):

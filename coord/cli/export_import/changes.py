@@ -3,13 +3,12 @@
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from coord.cli.common.acl_option import format_acl
 from coord.cli.common.diffs import diff_lines
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.export_import.document import Content, tree_order
 from coord.cli.export_import.stored_znodes import StoredZnode
 from coord_client import ACL
-from coord_client._profiles.values import LETTERS
+from coord_client._profiles.values import LETTERS, format_acl
 from coord_protocol.paths import parent_of
 
 

@@ -27,10 +27,9 @@ from typing import Annotated, Any, Literal, NamedTuple
 
 import msgspec
 
-from coord.cli.common.acl_option import format_acl
 from coord.cli.common.znode_documents import data_document
 from coord_client import ACL
-from coord_client._profiles.values import parse_acl
+from coord_client._profiles.values import format_acl, parse_acl
 from coord_protocol.paths import MAX_SEQUENCE, parent_of, validate_path
 
 

@@ -7,7 +7,7 @@ from codecs import BOM_UTF8
 
 import click
 
-from coord.cli.common.acl_option import acl_documents, acl_entry, format_acl
+from coord.cli.common.acl_option import acl_documents, acl_entry
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option, or_as_operator
 from coord.cli.common.lines import print_lines
 from coord.cli.common.parameters import VERSION
@@ -15,6 +15,7 @@ from coord.cli.common.znode_documents import stat_document
 from coord.cli.common.znode_paths import path_argument
 from coord.core.state.znodes.acl import digest_of, fix_up
 from coord_client import ACL, Client, Stat
+from coord_client._profiles.values import format_acl
 from coord_protocol.requests import ANY_VERSION
 
 

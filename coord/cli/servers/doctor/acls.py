@@ -10,7 +10,6 @@ from typing import Final
 import trio
 
 from coord.admin import Admin
-from coord.cli.common.acl_option import format_acl
 from coord.cli.common.cluster import ClusterOptions
 from coord.cli.common.exit_codes import AS_SUPERUSER
 from coord.cli.common.unfiltered import read_unfiltered
@@ -21,6 +20,7 @@ from coord.core.state.znodes.system import is_system_path
 from coord.core.state.znodes.tree import CLOSED_ROOT
 from coord.core.state.znodes.znode import APPS_PATH, ROOT, SYSTEM_ROOT
 from coord_client import ACL, Client
+from coord_client._profiles.values import format_acl
 from coord_client._runtime.concurrency import for_each
 from coord_protocol.errors import CoordError, ExtensionUnavailable, NoAuth, NoNode
 from coord_protocol.paths import join
