@@ -4,6 +4,7 @@
     servers    compares lists of servers and their roots
     file       reads `~/.config/coord.toml`
     values     parses the text of each option
+    implicit   lists the clients whose servers the environment has chosen, for the pytest fixtures
 
 coord/docs/guides/command-line.md describes the variables, the file and the rules for users.
 """

@@ -7,6 +7,7 @@ import sys
 
 import pytest
 
+from coord_client.sync import connect
 from tests.cli.processes import MARK, marked_processes
 from tests.docs.reader import TESTING_GUIDE, examples_in
 from tests.platform.processes import is_alive
@@ -285,6 +286,96 @@ def test_fixtures_keep_a_program_away_from_the_cluster_of_its_environment(
     )
 
     run(pytester).assert_outcomes(passed=7)
+
+
+EARLY_CLIENTS = {
+    "test_setup_method": """
+        class TestIt:
+            def setup_method(self):
+                write()
+            def test_it(self, coord_server): ...
+        """,
+    "test_module_fixture": """
+        @pytest.fixture(scope="module")
+        def data():
+            write()
+        def test_it(data, coord_server): ...
+        """,
+    "test_teardown_module": """
+        def teardown_module():
+            write()
+        def test_it(coord_server): ...
+        """,
+    "test_open_client": """
+        @pytest.fixture(scope="module")
+        def client():
+            with connect() as client:
+                yield client
+        def test_on_purpose(client): ...
+        def test_it(client, coord_server):
+            client.put("/accident", b"")
+        """,
+    "test_simulated": """
+        @pytest.mark.trio
+        async def test_it(coord_world):
+            await trio.to_thread.run_sync(write)
+        """,
+}
+WRITER = """
+        import pytest, trio
+        from coord_client.sync import connect
+
+        def write():
+            with connect() as client:
+                client.put("/accident", b"")
+"""
+
+
+def test_early_client_cannot_write_to_the_cluster_of_the_shell(
+    pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, coord_address: str
+) -> None:
+    monkeypatch.setenv("COORD_SERVERS", coord_address)
+    pytester.makepyfile(**{name: WRITER + source for name, source in EARLY_CLIENTS.items()})
+
+    result = run(pytester)
+
+    result.assert_outcomes(passed=2, errors=4, failed=1)
+    assert result.stdout.str().count("or name the servers") >= len(EARLY_CLIENTS)
+    with connect(coord_address) as client:
+        assert client.exists("/accident") is None
+
+
+def test_wider_fixture_may_choose_servers_on_purpose(
+    pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, coord_address: str
+) -> None:
+    monkeypatch.setenv("COORD_SERVERS", coord_address)
+    pytester.makepyfile(
+        """
+        import os
+        import pytest
+        import coord
+        from coord_client.sync import connect
+
+        @pytest.fixture(scope="module")
+        def staging():
+            with connect(os.environ["COORD_SERVERS"]) as client:
+                yield client
+
+        @pytest.fixture(scope="module")
+        def own():
+            with coord.embedded() as server, pytest.MonkeyPatch.context() as patch:
+                patch.setenv("COORD_SERVERS", server.address)
+                with connect() as client:
+                    yield client
+
+        def test_three_clusters(staging, own, coord_server):
+            with connect() as client:
+                for writer in staging, own, client:
+                    writer.create("/a")
+        """
+    )
+
+    run(pytester).assert_outcomes(passed=1)
 
 
 def test_default_profile_applies_to_the_fixture_only_if_it_has_no_servers(pytester: pytest.Pytester) -> None:
