@@ -170,7 +170,8 @@ def _split_words(line: str) -> list[str]:
     if line.lstrip().startswith("#"):
         return []
     if "\0" in line:
-        raise Failure("the line contains a NUL byte; write binary data with --file", ExitCode.USAGE)
+        remedy = "save a UTF-16 script as UTF-8, and write binary data with --file"
+        raise Failure(f"the line contains a NUL byte; {remedy}", ExitCode.USAGE)
     try:
         words = shlex.split(line.rstrip("\r\n"))  # after a backslash, the end of the line would become a value
     except ValueError as error:
