@@ -11,7 +11,8 @@ Admission
     that changes or deletes the record also ends the application's sessions and leases.
 Confinement
     An application reaches only its own subtree. Other clients reach no application's subtree, unless they are
-    operators. ACLs apply in addition: they can take access away, but cannot give any across this boundary.
+    operators. ACLs apply in addition: they can take access away, but cannot give any across this boundary. The
+    frontend checks each request, and the log checks each write again, because a member may lag behind an adoption.
 Adoption
     A record cannot be created while a session or lease owns a znode in the subtree. The boundary would keep the owner
     from releasing its lock, and from noticing that it has lost the lock.
@@ -21,6 +22,8 @@ import re
 from collections.abc import Mapping
 from typing import Final
 
+from coord.core.state.log.command_bodies import Body, OnPath
+from coord.core.state.log.feature_levels import PROTECTION_LEVEL
 from coord.core.state.sessions.leases import Leases, Session
 from coord.core.state.znodes.acl import APPLICATION, SUPER, Identity
 from coord.core.state.znodes.quotas import QUOTA_PATH
@@ -77,6 +80,12 @@ def session_may_write(znodes: Mapping[str, Znode], session: Session, path: str) 
     The frontend has checked only the paths in the request, and possibly before the subtree was adopted.
     """
     return SUPER in session.identities or may_reach(znodes, session.application, path, writes=True)
+
+
+def crosses_boundary(znodes: Mapping[str, Znode], session: Session, body: Body, level: int) -> bool:
+    """Return whether the log refuses a command, or an operation of a multi, because the session cannot reach its path.
+    `level` is the active feature level. Lower levels check only the writes that would make the session a holder."""
+    return level >= PROTECTION_LEVEL and isinstance(body, OnPath) and not session_may_write(znodes, session, body.path)
 
 
 def has_holders(leases: Leases, subtree: str) -> bool:
