@@ -10,10 +10,25 @@ from coord.core.raft.log import COMMITTED
 from coord.core.raft.stored import Stored
 from coord.core.raft.types import HardState, Integrity, MemberId
 from coord.core.replica.environment import Environment
+from coord.core.replica.inputs import ReplicaReady
 from coord.core.replica.replica import Replica
+from coord.core.state.znodes.acl import OPEN
+from coord.core.state.znodes.applications import record_of
 from coord.server.monitoring.statistics import Mode
 from coord.server.statistics_collector import MAX_WRITE_WAIT, _determine_mode, why_not_ready
-from coord_protocol.requests import ANY_VERSION, DeleteRequest, OpCode
+from coord_protocol.errors import Code
+from coord_protocol.jute import Record
+from coord_protocol.records import ACL, Permission
+from coord_protocol.requests import (
+    ANY_VERSION,
+    CreateMode,
+    CreateRequest,
+    DeleteRequest,
+    OpCode,
+    SetACLRequest,
+    SetDataRequest,
+)
+from tests.core.applications import add_applications, rekey, subject
 from tests.core.membership import change, operator
 from tests.core.outages import write
 from tests.core.world import World
@@ -145,6 +160,48 @@ def test_entries_after_the_stored_commit_index_wait_for_the_quorum(world: World)
     reconnect(world)
 
     assert "/latest" in restarted.machine.znodes
+
+
+@pytest.mark.parametrize(
+    ("opcode", "revocation", "certificate"),
+    [
+        (OpCode.SET_DATA, rekey("shop"), subject("shop")),
+        (OpCode.SET_DATA, SetDataRequest(record_of("shop"), b"", ANY_VERSION), subject("shop")),
+        (OpCode.CREATE, CreateRequest(record_of("znode-0"), b"", OPEN, CreateMode.PERSISTENT), ""),
+        (OpCode.SET_ACL, SetACLRequest("/znode-0", [ACL(Permission.ALL, "sasl", "ann")], ANY_VERSION), ""),
+    ],
+    ids=["rekey", "removal", "adoption", "acl"],
+)
+def test_revocation_survives_a_restart_without_a_quorum(
+    world: World, monkeypatch: pytest.MonkeyPatch, opcode: OpCode, revocation: Record, certificate: str
+) -> None:
+    """The revocation is the last write, so no later write stores the commit index."""
+    administrator = add_applications(world, "shop")
+    world.pass_time(0.2)
+    stored = {COMMITTED: world.leader.raft.commit_index.to_bytes(8)}
+    take_ready = world.replicas[MEMBER].take_ready
+
+    def take_and_store() -> ReplicaReady:
+        ready = take_ready()
+        if ready.persist is not None:
+            stored.update(ready.persist.values or {})
+        return ready
+
+    monkeypatch.setattr(world.replicas[MEMBER], "take_ready", take_and_store)
+    assert administrator.ask(opcode, revocation).code == Code.OK
+    world.pass_time(0.1)  # a heartbeat brings the commit index
+
+    restart(world, committed=int.from_bytes(stored[COMMITTED]))
+
+    assert is_serving_readers(world)
+    client = world.client(MEMBER, subject=certificate)
+    client.greet(read_only=True)
+    world.settle()
+    if certificate:
+        assert client.is_closed
+    else:
+        assert client.welcome().read_only
+        assert client.get_data("/znode-0").code == Code.NO_AUTH
 
 
 def test_member_reports_a_role_only_when_it_has_caught_up(world: World) -> None:
