@@ -47,7 +47,7 @@ _WIRE_TYPES: dict[object, str] = {
 
 _RULE_CONSTANTS = {
     "coord.core.state.cluster.members": "MAX_MEMBERS",
-    "coord.core.state.locks.lease_operations": "LEASES_SHARE",
+    "coord.core.state.locks.lease_operations": "APPLICATION_SHARE LEASES_SHARE",
     "coord.core.state.log.commands": "MAX_BLOCK_BYTES MAX_BLOCK_COUNT MAX_FORWARDED_BYTES",
     "coord.core.state.sessions.leases": """EXPIRED_ZNODES_PER_MS LEASE_BYTES MAX_EXPIRED_ZNODES MAX_GRACE_MS
         MAX_IDENTITIES MAX_LEASES_BYTES MAX_SESSIONS_BYTES SMALL_BYTES""",
