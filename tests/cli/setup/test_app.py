@@ -195,6 +195,27 @@ def test_removed_application_loses_its_access_and_keeps_its_data(folder: Path) -
     assert coord("ls", "/", "--profile", old).code == 4
 
 
+@pytest.mark.parametrize("command", ["add", "rekey"])
+def test_new_application_cannot_read_the_past_of_its_name(folder: Path, command: str) -> None:
+    name = f"reused-by-{command}"
+    (profile,) = app(folder, "add", name).lines
+    assert coord("put", "/card", "former", "--profile", profile).code == 0
+    for step in "remove", "rekey":
+        assert app(folder, step, name).code == 0
+    assert "former" in coord("history", "/card", "--profile", profile).text
+    app(folder, "remove", name)
+    for step in f"rm -r --yes /{name}", f"quota clear /{name}", *([f"put /{name} new"] if command == "rekey" else []):
+        assert as_operator(folder, *step.split()).code == 0
+
+    assert app(folder, command, name).code == 0
+
+    assert coord("put", "/card", "present", "--profile", profile).code == 0
+    assert app(folder, "rekey", name).code == 0
+    history = coord("history", "/card", "--profile", profile).text
+    assert ("former" in history, "present" in history) == (False, True)
+    assert "former" in as_operator(folder, "history", f"/{name}/card").text
+
+
 def test_list_shows_sessions_and_a_certificate_that_the_cluster_refuses(folder: Path) -> None:
     (profile,) = app(folder, "add", "listed").lines
     certificate = folder / "apps/listed/client.pem"

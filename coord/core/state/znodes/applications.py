@@ -16,6 +16,9 @@ Confinement
 Adoption
     A record cannot be created while a session or lease owns a znode in the subtree. The boundary would keep the owner
     from releasing its lock, and from noticing that it has lost the lock.
+History
+    An application sees no change from before it began (`find_first_zxid`). A new application with the name of a removed
+    one therefore gets a new record, whereas a rekey only writes the record's data.
 """
 
 import re
@@ -72,6 +75,18 @@ def may_reach(znodes: Mapping[str, Znode], application: str, path: str, *, write
     if application:
         return top == application or (not top and not writes)
     return record_of(top) not in znodes
+
+
+def find_first_zxid(znodes: Mapping[str, Znode], application: str) -> int:
+    """Return the zxid at which an application's history begins. Earlier changes belong to a former user of its name.
+
+    An adopted subtree is older than its record, and a subtree that was deleted and imported again is newer.
+    """
+    record = znodes.get(record_of(application))
+    root = znodes.get(f"/{application}")
+    if record is not None and root is not None and record.mzxid == root.czxid:
+        return root.czxid  # `coord app add` of an earlier release has reused the record
+    return min((znode.czxid for znode in (record, root) if znode is not None), default=0)
 
 
 def session_may_write(znodes: Mapping[str, Znode], session: Session, path: str) -> bool:
