@@ -32,6 +32,7 @@ from coord.core.state.machine import Machine
 from coord.core.state.restore import restored_at
 from coord.core.state.sessions.leases import Identification
 from coord.core.state.znodes.acl import READ, Acl, count_acl_memory, permits, shown_to
+from coord.core.state.znodes.applications import find_first_zxid
 from coord.core.state.znodes.watches import Watches
 from coord.core.state.znodes.znode import ROOT, Znode
 from coord_protocol.errors import Code
@@ -109,6 +110,8 @@ class _Selection:
         """Length of the paths and data in the page."""
         self.has_met_dropped_acl = False
         """Whether a change was hidden only because the history no longer has one of its ACLs."""
+        is_confined = caller.application and not caller.is_operator
+        self._first_zxid = find_first_zxid(machine.znodes, caller.application) if is_confined else 0
         self._is_locked_out = not _may_read(caller, _nearest_znode(machine, root))
         """Whether the client may not read the watched znode or, if that znode is deleted, its nearest ancestor. An
         operator cannot replace the ACL of a deleted znode, so the ancestor's ACL is the only way to end a client's
@@ -149,6 +152,8 @@ class _Selection:
         Also counts the work towards the page's limit, and sets `has_met_dropped_acl`.
         """
         if (shows_data and self._is_locked_out) or not self._caller.reaches(self._machine.znodes, change.path):
+            return False
+        if change.zxid < self._first_zxid:
             return False
 
         acls = [change.acl, *(acl for length, acl in change.ancestor_acls if length >= len(self._root))]
