@@ -1,6 +1,6 @@
 """The folder of a cluster, which `coord init` writes on the operator's machine.
 
-    hosts.toml   the list of the members and their addresses
+    hosts.toml   the list of the members and their addresses, and of the applications' certificates
     ca/          the certificates and keys of the clients' CA and the members' CA
     member-N/    all files that member N needs
     operator/    the operator's profile, with the superuser's password

@@ -6,8 +6,9 @@ from contextlib import suppress
 from dataclasses import dataclass
 from ipaddress import ip_address
 from pathlib import Path
-from typing import Any, Final, Self
+from typing import Annotated, Any, Final, Self
 
+import msgspec
 import tomli
 
 from coord.cli.common.exit_codes import ExitCode, Failure
@@ -25,6 +26,9 @@ HTTP_OFFSET: Final = 200
 _FORMAT: Final = 'a line aliases = [...], and a line members.ID = "HOST:PORT" with the client address of each member'
 _LABEL: Final = r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
 _is_dns_name: Final = re.compile(rf"(?:{_LABEL}\.)*(?![0-9]+$){_LABEL}").fullmatch  # 10.0.0.256 is invalid
+_Applications = dict[
+    Annotated[str, msgspec.Meta(pattern=r"^[a-z0-9_-]+\Z")], Annotated[list[str], msgspec.Meta(min_length=1)]
+]
 
 
 def parse_host(text: str) -> str:
@@ -85,6 +89,9 @@ class Hosts:
     aliases: Sequence[str]
     """Additional names in the certificates of all members."""
 
+    applications: Mapping[str, Sequence[str]] | None = None
+    """Subjects of each application's certificates (`coord.cli.setup.subjects`); None if the file does not list them."""
+
     @classmethod
     def read(cls, folder: Path) -> Self:
         """Read the list in a cluster's folder. Raises `Failure`."""
@@ -105,7 +112,7 @@ class Hosts:
         """Validate the parsed file. Raises `ValueError`."""
         aliases = document.get("aliases")
         listed = document.get("members")
-        has_unknown_keys = bool(document.keys() - {"aliases", "members"})
+        has_unknown_keys = bool(document.keys() - {"aliases", "applications", "members"})
         if has_unknown_keys or not isinstance(aliases, list) or not isinstance(listed, dict) or not listed:
             raise ValueError(f"expected {_FORMAT}")
 
@@ -113,12 +120,18 @@ class Hosts:
         for member, address in members.items():
             if not 0 < member <= MAX_MEMBER_ID or not address.port:
                 raise ValueError(f"expected {_FORMAT}")
-        return cls(members, [parse_alias(str(alias)) for alias in aliases])
+        applications = msgspec.convert(document.get("applications"), _Applications | None)
+        return cls(members, [parse_alias(str(alias)) for alias in aliases], applications)
 
     def encode(self) -> bytes:
         comment = b"# Each member's client address, and further names of all members. After a change: coord renew\n"
         members = {f"members.{member}": str(address) for member, address in self.members.items()}
-        return comment + encode_toml({"aliases": list(self.aliases), **members})
+        content = comment + encode_toml({"aliases": list(self.aliases), **members})
+        if self.applications is None:
+            return content
+        applications = {f"applications.{name}": subjects for name, subjects in sorted(self.applications.items())}
+        comment = b"# Written by coord app, so that coord restore admits no revoked certificate. Do not edit.\n"
+        return content + comment + encode_toml(applications or {"applications": {}})
 
     @property
     def servers(self) -> str:

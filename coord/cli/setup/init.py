@@ -182,7 +182,7 @@ def _add_host(hosts: Hosts, member: int, host: Address, aliases: Sequence[str], 
     members = {other: address for other, address in hosts.members.items() if other not in (old, member)}
     members[member] = new_address
     unique_aliases = list(dict.fromkeys([*hosts.aliases, *aliases]))
-    return Hosts(members, unique_aliases)
+    return Hosts(members, unique_aliases, hosts.applications)
 
 
 def _member_files(
