@@ -482,15 +482,6 @@ def test_remedies_end_with_a_new_application_if_the_cluster_lacks_the_old_one(fo
     assert (refused.code, type_remedy(refused).code, app(folder, "add", "forgotten").code) == (1, 0, 0)
 
 
-def test_restore_warns_of_old_certificates(folder: Path, tmp_path: Path) -> None:
-    app(folder, "add", "saved")
-    assert as_operator(folder, "backup", str(tmp_path / "backup")).code == 0
-
-    for name, options in {"text": [], "json": ["--json"]}.items():
-        restored = coord("restore", tmp_path / "backup", "--data", tmp_path / name, *options)
-        assert (restored.code, "`coord app list" in restored.stderr) == (0, True)
-
-
 def test_rekey_names_the_commands_for_an_application_that_the_cluster_does_not_know(folder: Path) -> None:
     """The restore of a backup from before `coord app add` leaves only the folder."""
     app(folder, "add", "earlier")

@@ -46,14 +46,32 @@ def record_of(application: str) -> str:
     return f"{APPS_PATH}/{application}"
 
 
+def application_named_by(subject: str) -> str | None:
+    """Return the application that a certificate's subject names; None for any other certificate."""
+    match = _match_subject(subject)
+    return None if match is None else match[1]
+
+
+def find_admitted(znodes: Mapping[str, Znode]) -> dict[str, str]:
+    """Return the subject of each application's present certificate, by the application's name."""
+    admitted = {}
+    if APPS_PATH in znodes:
+        for record in sorted(znodes[APPS_PATH].children or ()):
+            subject = (znodes[record].data or b"").decode(errors="replace")
+            name = application_named_by(subject)
+            if name is not None and record == record_of(name):
+                admitted[name] = subject
+    return admitted
+
+
 def admit(znodes: Mapping[str, Znode], proven: Identity) -> Identity | None:
     """Return the identity that a client gets for the identity that its connection proves. Return None for an
     application's certificate that was replaced or removed."""
     scheme, subject = proven
-    if scheme != "x509" or (match := _match_subject(subject)) is None:
+    if scheme != "x509" or (name := application_named_by(subject)) is None:
         return proven
-    record = znodes.get(record_of(match[1]))
-    return (APPLICATION, match[1]) if record is not None and record.data == subject.encode() else None
+    record = znodes.get(record_of(name))
+    return (APPLICATION, name) if record is not None and record.data == subject.encode() else None
 
 
 def may_reach(znodes: Mapping[str, Znode], application: str, path: str, *, writes: bool = False) -> bool:
