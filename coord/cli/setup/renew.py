@@ -24,6 +24,7 @@ from coord.cli.setup.folder import (
     replace_file,
 )
 from coord.cli.setup.hosts import HOSTS, Hosts
+from coord.cli.setup.subjects import record_unlisted
 
 _CA_FILES: Final = (CLIENTS_CA, "members-ca.pem")
 _MEMBER_FILES: Final = ("server.pem", "peer.pem", *_CA_FILES)
@@ -60,6 +61,8 @@ def renew(*, folder: Path, valid_for: float) -> None:
             damaged = [file for file in skipped if _is_damaged(file, authorities)]
             _update_members(folder, hosts)
             _update_client_profiles(folder, hosts)
+            if record_unlisted(folder, hosts):
+                click.echo(folder / HOSTS)
 
     copy = f"copy these files to the hosts that use their folders; those in {folder / 'ca'} stay here"
     restart = "restart only a member whose address has changed, and programs that do not use coord's client"
