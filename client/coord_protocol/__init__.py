@@ -13,6 +13,7 @@ renewable   certificates and passwords that are reloaded; only this module, `dns
 text_files  the reading of settings, profiles and passwords
 jute        the encoding; codecs are compiled from the declarations of records
 records     Stat, ACL, watch events
+acls        how a znode inherits an ACL, and whether one ACL is within another
 requests    all opcodes, and ZooKeeper's records
 multi       the encoding of transactions
 extensions  opcodes from 1000 on: status, leases, named sessions, operator requests

@@ -30,6 +30,7 @@ NUMBERED_WRITES: Final = frozenset(
         OpCode.CREATE_CONTAINER,
         OpCode.CREATE_TTL,
         OpCode.PUT_TTL,
+        OpCode.PUT_PROTECTED,
         OpCode.CREATE_WITH_LEASE,
         OpCode.DELETE,
         OpCode.SET_DATA,

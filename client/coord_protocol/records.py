@@ -43,7 +43,7 @@ class Stat(NamedTuple):
 
 
 class Permission(IntFlag):
-    """The permissions that an `ACL` entry can grant. They apply to one znode, and its children do not inherit them."""
+    """The permissions that an `ACL` entry can grant. They apply to one znode, and not to its children."""
 
     READ = 1
     """Read the znode's data, and list its children."""
@@ -80,6 +80,12 @@ CREATOR_ALL_ACL: Final = (ACL(31, "auth", ""),)
 """An ACL that gives only the creator all permissions. The server replaces `auth` with the connection's identities."""
 CREATOR_ALL_WORLD_READ_ACL: Final = CREATOR_ALL_ACL + READ_ACL_UNSAFE
 """An ACL that gives the creator all permissions, and lets all other clients read."""
+INHERITED_ACL: Final = (ACL(31, "inheritance", ""),)
+"""Asks the servers to derive a znode's ACL from its parent's ACL. This is the default of a client with a login or TLS.
+
+Each identity that may create or delete the parent's children gets all permissions, and the other entries are copied.
+Children of the root, and the znodes in an application's subtree, get the open ACL. So does each znode on ZooKeeper.
+"""
 
 MAX_ACL_ENTRIES: Final = 256
 """Maximum number of entries in an ACL that a client sets."""
@@ -87,6 +93,8 @@ MAX_ACL_ENTRIES: Final = 256
 _COUNT: Final = Struct(">i")
 _PERMS_AND_LENGTH: Final = Struct(">ii")
 OPEN_ACL_BYTES: Final = bytes.fromhex("00000001 0000001f 00000005") + b"world" + b"\0\0\0\x06" + b"anyone"
+INHERITANCE_SCHEME: Final = INHERITED_ACL[0].scheme.encode()
+"""A request without these bytes has no `INHERITED_ACL`."""
 
 
 def encode_acls(acls: tuple[ACL, ...]) -> bytes:

@@ -85,6 +85,7 @@ class OpCode(IntEnum):
     GET_TTL = 1046
     ADD_WITH_TTL = 1047
     GET_TTL2 = 1048
+    PUT_PROTECTED = 1055
 
 
 class CreateMode(IntEnum):

@@ -37,6 +37,7 @@ REPLIES: Final = {
     OpCode.CHILDREN_PAGE: extensions.ChildrenPage,
     OpCode.READ_CHILDREN: extensions.ChildrenData,
     OpCode.CONTEND: locks.LockStatusResponse,
+    OpCode.PUT_PROTECTED: requests.SetDataResponse,
     OpCode.PUT_TTL: requests.SetDataResponse,
 }
 """Replies that are not named after their requests, as `SyncResponse` is after `SyncRequest`."""
