@@ -15,6 +15,7 @@ from coord_protocol.frames import REQUEST_HEADER
 from coord_protocol.records import OPEN_ACL_UNSAFE, READ_ACL_UNSAFE
 from coord_protocol.requests import CreateMode, CreateRequest, DeleteRequest, OpCode, SetDataRequest
 from tests.core.state import make
+from tests.core.state.world import MachineWorld
 
 LENGTHS = st.one_of(st.none(), st.integers(-30, 30), st.integers(-(2**31), 2**31 - 1))
 
@@ -80,7 +81,7 @@ def test_fast_path_produces_the_same_command(
         body += struct.pack(">i", data_length) + data
     body += rest_of(opcode, number, is_open)
     frame = REQUEST_HEADER.pack(1, opcode) + body[: len(body) - cut] + extra
-    handler = write_handlers(MultiRules(lambda caller, path: None, 1))[opcode]
+    handler = write_handlers(MultiRules(lambda caller, path: None, 1, MachineWorld().machine))[opcode]
     try:
         command = make.command(handler.command(Caller(ConnectionId(1), "", session=7, epoch=8), frame)[0], 7, 8)
     except MarshallingError:

@@ -72,6 +72,12 @@ def contend(
     return encode(bodies.Contend(prefix, data, None, root, gives_up), session, epoch)
 
 
+def put_protected(
+    session: int, epoch: int, path: str, data: bytes | None, acl: Sequence[tuple[int, str, str]]
+) -> bytes:
+    return encode(bodies.PutProtected(path, data, logged_acl(acl), 0), session, epoch)
+
+
 def put_ttl(session: int, epoch: int, path: str, data: bytes | None, ttl_ms: int) -> bytes:
     return encode(bodies.PutTtl(path, data, None, ttl_ms), session, epoch)
 

@@ -8,6 +8,7 @@ from random import Random
 from typing import Final, TypeVar
 
 from coord.core.state.log import command_bodies as bodies
+from coord.core.state.log.feature_levels import LATEST_FEATURE_LEVEL
 from coord.core.state.machine import Machine
 from coord.core.state.sessions.leases import Lease
 from coord.core.state.subtrees.chain import LeaseRequest
@@ -18,7 +19,7 @@ from coord.core.state.znodes.applications import record_of
 from coord_protocol.leases import ANY_TOKEN
 from coord_protocol.paths import parent_of
 from coord_protocol.queues import CLAIM_PREFIX, Health, Settlement, item_prefix
-from coord_protocol.records import Permission
+from coord_protocol.records import INHERITED_ACL, Permission
 from coord_protocol.requests import CreateMode
 from tests.core.state import make
 from tests.core.state.world import ANYONE, SEQUENTIAL, AclList, adding, creating, delaying, deleting, ensuring, settling
@@ -70,6 +71,7 @@ class MixedCommands:
             self._queue_command: 25,
             self._cluster_command: 12,
             self._rekey: 1,
+            lambda: make.raise_feature_level(LATEST_FEATURE_LEVEL, [1, 2, 3]): 1,
         }
         return self._random.choices(list(weights), list(weights.values()))[0]()
 
@@ -92,7 +94,7 @@ class MixedCommands:
         roots = ["/shop"] if session.application else ["/a", "/b"]
         old = self._pick([*roots, *(path for path in self._machine.znodes if parent_of(path) in roots)])
         new = f"{self._pick([*roots, old])}/{self._pick('wxyz')}"
-        acl = self._pick([ANYONE, ANYONE, _PRIVATE])
+        acl = self._pick([ANYONE, ANYONE, _PRIVATE, INHERITED_ACL])
         created = make.create(*sender, new, b"1", acl, self._pick(list(CreateMode)), ttl_ms=500)
         operations = self._random.choices([creating(new), deleting(old), deleting(new), adding(old)], k=2)
         command = self._pick(
@@ -100,6 +102,7 @@ class MixedCommands:
                 created,
                 created,
                 make.put_ttl(*sender, new, b"2", ttl_ms=500),
+                make.put_protected(*sender, self._pick([old, new]), b"4", acl),
                 make.set_data(*sender, old, b"33", -1),
                 make.set_acl(*sender, old, acl, -1),
                 make.delete(*sender, new, -1),

@@ -25,7 +25,7 @@ from coord_protocol.locks import LockStatusResponse
 from coord_protocol.multi import iterate_multi_request, iterate_multi_response
 from coord_protocol.paths import MAX_PATH_LENGTH, parent_of
 from coord_protocol.queues import ClaimResponse, Settlement, SettleRequest
-from coord_protocol.records import ACL, Permission
+from coord_protocol.records import ACL, INHERITED_ACL, Permission
 from coord_protocol.requests import CreateMode, CreateResponse, ErrorResponse, OpCode
 
 Fields = dict[str, Any]
@@ -239,7 +239,7 @@ def _describe_arguments(request: Record) -> Fields:
 def _format_acl(acl: Sequence[ACL]) -> list[str]:
     """Return the ACL's entries as text for the audit log. Return no entries for an invalid ACL, because it may have a
     password in any place."""
-    entries = without_passwords(acl) if is_admissible(acl) else ()
+    entries = without_passwords(acl) if is_admissible(acl) or acl == INHERITED_ACL else ()
     return [f"{_user(scheme, id_, len(entries))}:{_format_permissions(perms)}" for perms, scheme, id_ in entries]
 
 

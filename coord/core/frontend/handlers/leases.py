@@ -5,6 +5,7 @@ from functools import partial
 
 from coord.core.frontend import reply_encoding
 from coord.core.frontend.handlers.contending import check_contend
+from coord.core.frontend.handlers.inheritance import prepare_acl
 from coord.core.frontend.handlers.writes import MultiRules, Proposal, WriteHandler, count_operations
 from coord.core.frontend.request import BODY, Caller, RequestRefused
 from coord.core.state.log import command_bodies as bodies
@@ -30,7 +31,7 @@ def lease_handlers(rules: MultiRules) -> Mapping[int, WriteHandler]:
         OpCode.RENEW_LEASE: WriteHandler(_renew, reply_encoding.lease),
         OpCode.RELEASE_LEASE: WriteHandler(_release, reply_encoding.done),
         OpCode.TAKE_OVER_LEASE: WriteHandler(_take_over, reply_encoding.lease),
-        OpCode.CREATE_WITH_LEASE: WriteHandler(_create, reply_encoding.created2),
+        OpCode.CREATE_WITH_LEASE: WriteHandler(partial(_create, rules), reply_encoding.created2),
         OpCode.END_LEASE: WriteHandler(_end, reply_encoding.done),
     }
 
@@ -40,7 +41,8 @@ def _acquire(rules: MultiRules, caller: Caller, frame: bytes) -> Proposal:
     _validate(request.owner, request.ttl_ms)
     count = check_contend(rules, caller, request)
     acl = logged_acl(request.acl)
-    return bodies.AcquireLease(request.path, request.owner, request.ttl_ms, acl, request.root, request.gives_up), count
+    body = bodies.AcquireLease(request.path, request.owner, request.ttl_ms, acl, request.root, request.gives_up)
+    return prepare_acl(rules.machine, caller, body, count)
 
 
 def _renew(caller: Caller, frame: bytes) -> Proposal:
@@ -61,14 +63,14 @@ def _take_over(caller: Caller, frame: bytes) -> Proposal:
     return bodies.TakeOverLease(request.path, request.owner, request.token), 1
 
 
-def _create(caller: Caller, frame: bytes) -> Proposal:
+def _create(rules: MultiRules, caller: Caller, frame: bytes) -> Proposal:
     request = CreateWithLeaseRequest.decode(frame, BODY)
     _validate(request.owner)
     acl = logged_acl(request.acl)
     body = bodies.CreateWithLease(
         request.path, request.data, acl, request.is_sequential, request.lock, request.owner, request.token
     )
-    return body, count_operations(caller, request.acl)
+    return prepare_acl(rules.machine, caller, body, count_operations(caller, request.acl))
 
 
 def _end(caller: Caller, frame: bytes) -> Proposal:

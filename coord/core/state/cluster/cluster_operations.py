@@ -94,5 +94,4 @@ def raise_feature_level(machine: Machine, body: bodies.RaiseFeatureLevel, zxid: 
     is_supported = may_activate(supporters, machine.members.announced, machine.members.membership.configuration)
     if body.level > machine.feature_levels.active and is_supported:
         machine.feature_levels.activate(body.level, f"the log after entry {zxid}")
-        machine.tree.modes = machine.feature_levels.modes
     return None

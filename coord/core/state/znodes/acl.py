@@ -1,8 +1,8 @@
 """Access control lists of znodes, with ZooKeeper's semantics.
 
-An ACL is a tuple of entries (perms, scheme, id). It belongs to one znode and is not inherited. A session has
-identities, pairs of scheme and id: its address, and all identities that it authenticated as. Both are replicated, so
-every member reaches the same decision.
+An ACL is a tuple of entries (perms, scheme, id). It belongs to one znode. A new znode gets a copy from its parent only
+if the request has `INHERITED_ACL`. A session has identities, pairs of scheme and id: its address, and all identities
+that it authenticated as. Both are replicated, so every member reaches the same decision.
 
 Nearly all znodes of a tree have one of a few ACLs, so equal ACLs share one object. `OPEN`, the usual one, is recognised
 by object identity before anything is compared.
@@ -18,10 +18,11 @@ import hmac
 import ipaddress
 import re
 from collections.abc import Iterable, Sequence
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from typing import Annotated, Final
 
 from coord.core.limits import Limit
+from coord_protocol.acls import derive_child_acl
 from coord_protocol.records import ACL, MAX_ACL_ENTRIES, OPEN_ACL_UNSAFE
 
 Acl = tuple[ACL, ...]
@@ -138,6 +139,18 @@ def fix_up(acl: Acl, identities: tuple[Identity, ...]) -> Acl | None:
     return _fix_up(acl, ())
 
 
+def inherit(parent: Acl) -> Acl:
+    """Return the ACL that a child inherits from the ACL `parent`, as a znode stores it."""
+    if isinstance(parent, LongAcl):
+        return parent.for_children or parent
+    return _cached_inherit(parent) if _is_small(parent) else shared(derive_child_acl(parent))
+
+
+@lru_cache(maxsize=_CACHED_ACLS)
+def _cached_inherit(parent: Acl) -> Acl:
+    return shared(derive_child_acl(parent))
+
+
 def is_stored_as(requested: Acl, identities: tuple[Identity, ...], stored: Acl) -> bool:
     """Return whether a create with the ACL `requested` would store the entries of `stored`, in any order.
 
@@ -223,6 +236,12 @@ class LongAcl(tuple[ACL, ...]):
                 self._granted[scheme, name] = self._granted.get((scheme, name), 0) | perms
         self._host_bit_counts = bytes({host_bits for _, host_bits, _ in self._networks})
         """The distinct numbers of bits after the prefix. A client's address is looked up once for each number."""
+
+    @cached_property
+    def for_children(self) -> Acl | None:
+        """The ACL that children inherit, or None if that is this ACL. All children share its index."""
+        derived = derive_child_acl(self)
+        return None if derived == self else shared(derived)
 
     def permits(self, perms: int, identities: tuple[Identity, ...]) -> bool:
         """Return whether an entry grants any of `perms` to one of `identities`."""

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from coord.core.limits import Limit
 from coord.core.state.alerts import WritesRefused
+from coord.core.state.log.feature_levels import FeatureLevels
 from coord.core.state.znodes.acl import CLOSED, OPEN, READ_ONLY, Acl
 from coord.core.state.znodes.indexes import Indexes
 from coord.core.state.znodes.quotas import QUOTA_PATH, QuotaUse, Resource
@@ -55,9 +56,8 @@ class Tree:
         self.clock_ms = 0
         """The machine's lease clock, from which TTLs and delays are counted."""
 
-        self.modes: frozenset[int] = frozenset()
-        """Modes of creates that the active feature level allows (`coord.core.state.log.feature_levels`). Set by the
-        machine."""
+        self.feature_levels = FeatureLevels()
+        """The features that operations on the tree may use. The machine replaces this object by its own."""
 
         self.max_bytes = MAX_STATE_BYTES
         """Limit of the state, in bytes. It bounds the sum of `Indexes.memory` and the memory of the fixed-time leases.

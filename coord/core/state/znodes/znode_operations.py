@@ -20,11 +20,12 @@ from typing import Final
 from msgspec.structs import replace
 
 from coord.core.state.log.commands import AUTOMATIC, CONTAINER, EPHEMERAL, SEQUENTIAL, TTL_MODES
+from coord.core.state.log.feature_levels import PROTECTION_LEVEL
 from coord.core.state.outcomes import Created
 from coord.core.state.sessions.leases import Lease, Leases, Session
 from coord.core.state.znodes import system
-from coord.core.state.znodes.acl import ADMIN, CREATE, DELETE, OPEN, READ, SUPER, WRITE, Acl, fix_up, permits
-from coord.core.state.znodes.applications import has_holders, session_may_write
+from coord.core.state.znodes.acl import ADMIN, CREATE, DELETE, OPEN, READ, SUPER, WRITE, Acl, fix_up, inherit, permits
+from coord.core.state.znodes.applications import has_holders, may_reach, session_may_write
 from coord.core.state.znodes.sizes import count_overhead
 from coord.core.state.znodes.system import is_system_path
 from coord.core.state.znodes.tree import SYSTEM_PATHS, Tree
@@ -46,6 +47,7 @@ from coord_protocol.errors import Code
 from coord_protocol.extensions import ANY_ZXID
 from coord_protocol.paths import MAX_DEPTH, MAX_SEQUENCE, is_valid_path, join, parent_of, with_sequence
 from coord_protocol.queues import ITEM_MARK
+from coord_protocol.records import INHERITED_ACL
 from coord_protocol.requests import ANY_VERSION, MAX_ZNODE_TTL_MS
 
 _LAST_PLAIN_MODE: Final = SEQUENTIAL | EPHEMERAL
@@ -75,7 +77,7 @@ def create(
     owner = renewed_ms = 0
     expiry = NO_EXPIRY
     if not 0 <= mode <= _LAST_PLAIN_MODE:  # a container, an automatic parent, or a znode with a TTL
-        if mode not in tree.modes:
+        if mode not in tree.feature_levels.modes:
             return Code.BAD_ARGUMENTS
         expiry = _choose_expiry(mode, ttl_ms)
         if expiry == NO_EXPIRY:
@@ -89,13 +91,13 @@ def create(
     is_printable_ascii = path.isascii() and path.isprintable()
     if not slash or (not is_printable_ascii and "\0" in path):
         return Code.BAD_ARGUMENTS
+    parent_path = before_slash or "/"
     if acl is not OPEN:
-        fixed = fix_up(acl, session.identities)
+        fixed = _choose_acl(tree, session, parent_path, acl)
         if fixed is None:
             return Code.INVALID_ACL
         acl = fixed
     znodes = tree.znodes
-    parent_path = before_slash or "/"
     parent = znodes.get(parent_path)
     if parent is None:
         return Code.NO_NODE
@@ -144,6 +146,26 @@ def create(
     znode = Znode.new(data, acl, zxid, time_ms, owner, expiry, renewed_ms, due_ms)
     tree.add(path, znode, parent_path, parent, zxid)
     return Created(path, znode)
+
+
+def _choose_acl(tree: Tree, session: Session, parent_path: str, requested: Acl) -> Acl | None:
+    """Return the ACL that a child of `parent_path` gets if a session requests `requested`; None if that is invalid."""
+    if requested is not INHERITED_ACL or tree.feature_levels.active < PROTECTION_LEVEL:
+        return fix_up(requested, session.identities)
+
+    parent = tree.znodes.get(parent_path)
+    if parent is None or parent.acl is OPEN or not passes_on_acl(tree.znodes, parent_path):
+        return OPEN
+    return inherit(parent.acl)
+
+
+def passes_on_acl(znodes: Mapping[str, Znode], path: str) -> bool:
+    """Return whether the children of a znode can inherit its ACL.
+
+    The root's ACL only decides who may create subtrees. System znodes have a rule of their own. An application's
+    boundary protects its znodes, and ACLs would only use up its quota.
+    """
+    return path != ROOT and not is_system_path(path) and may_reach(znodes, "", path)
 
 
 def _choose_expiry(mode: int, ttl_ms: int) -> Expiry:
@@ -249,7 +271,7 @@ def set_acl(tree: Tree, leases: Leases, session: Session, path: str, acl: Acl, v
     old = znodes.get(path)
     if old is None and not is_valid_path(path):
         return Code.BAD_ARGUMENTS
-    fixed = fix_up(acl, session.identities)
+    fixed = _choose_acl(tree, session, parent_of(path), acl)
     if fixed is None:
         return Code.INVALID_ACL
     if old is None:

@@ -1,0 +1,34 @@
+"""The command that writes a znode only if its ACL protects the data as the client has asked."""
+
+from coord.core.state.log.command_bodies import PutProtected, requested_acl
+from coord.core.state.log.commands import PERSISTENT
+from coord.core.state.outcomes import Created
+from coord.core.state.znodes.acl import WRITE, fix_up, permits
+from coord.core.state.znodes.transaction import Transaction
+from coord.core.state.znodes.znode import Znode
+from coord_protocol.acls import is_within_acl
+from coord_protocol.errors import Code
+
+
+def put_protected(transaction: Transaction, body: PutProtected) -> Znode | Code:
+    """Apply putProtected: see `PutProtectedRequest`."""
+    identities = transaction.session.identities
+    transaction.tree.indexes.note_access(body.path)
+    acl = fix_up(requested_acl(body.acl), identities)
+    if acl is None:
+        return Code.INVALID_ACL
+
+    old = transaction.tree.znodes.get(body.path)
+    if old is not None:
+        if not permits(old.acl, WRITE, identities):  # first, so that only a writer learns about the ACL
+            return Code.NO_AUTH
+        if not is_within_acl(old.acl, acl):
+            return Code.BAD_VERSION
+
+    requested = requested_acl(body.acl)
+    if body.ttl_ms:
+        return transaction.put_ttl(body.path, body.data, requested, body.ttl_ms)
+    if old is not None:
+        return transaction.set_data(body.path, body.data)
+    created = transaction.create(body.path, body.data, requested, PERSISTENT)
+    return created.znode if isinstance(created, Created) else created
