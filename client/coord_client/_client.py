@@ -34,7 +34,7 @@ from coord_client.recipes.once import once_per
 from coord_client.recipes.partitioner import Id, Partitioner
 from coord_client.recipes.queue._queue import DEFAULT_MAX_ATTEMPTS, Queue
 from coord_client.recipes.replicated._mapping import Replicated, replicated
-from coord_protocol.records import ACL
+from coord_protocol.records import ACL, INHERITED_ACL, OPEN_ACL_UNSAFE
 
 if TYPE_CHECKING:
     from cattrs import Converter
@@ -55,11 +55,11 @@ class Client(BaseClient):
     `ExtensionUnavailable`.
     """
 
-    def __init__(self, *, session: Session, default_acl: tuple[ACL, ...]) -> None:
+    def __init__(self, *, session: Session, default_acl: tuple[ACL, ...] | None) -> None:
         super().__init__(session, default_acl)
         self.leases: Leases = Leases(session)
         """Existing leases and sessions: `await client.leases.list()`."""
-        self.crdt: Crdts = Crdts(session, default_acl)
+        self.crdt: Crdts = Crdts(session, OPEN_ACL_UNSAFE if default_acl in (None, INHERITED_ACL) else self.default_acl)
         """Counters, registers and sets that work without a quorum: `await client.crdt.counter("/visits").add(1)`."""
 
     def lock(

@@ -33,7 +33,7 @@ from coord_client._session.options import SessionOptions
 from coord_client._session.session import Session
 from coord_protocol.address import Address
 from coord_protocol.errors import HOW_TO_BECOME_OPERATOR, CoordError, NoAuth, NotOperator, QuotaExceeded
-from coord_protocol.records import OPEN_ACL_UNSAFE
+from coord_protocol.records import INHERITED_ACL
 
 if TYPE_CHECKING:
     from random import Random
@@ -62,7 +62,7 @@ async def as_operator(client: Client, work: Callable[[Client], Awaitable[T]]) ->
             operator = await _connect_as_operator(client.session, stack)
             if operator is None:
                 raise
-        return await work(Client(session=operator, default_acl=OPEN_ACL_UNSAFE))
+        return await work(Client(session=operator, default_acl=INHERITED_ACL))
 
 
 async def require_operator(client: Client) -> None:

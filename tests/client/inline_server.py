@@ -23,6 +23,7 @@ import anyio
 from coord.core.config import HistorySettings
 from coord.core.replica.inputs import DiskSpaceChanged
 from coord.core.state.cluster.members import ClusterIdentity
+from coord.core.state.log.feature_levels import LATEST_FEATURE_LEVEL
 from coord.core.state.sessions.leases import Lease
 from coord.core.state.znodes.watches import MAX_WATCH_BYTES
 from coord.core.state.znodes.znode import Znode
@@ -190,7 +191,7 @@ class InlineServer:
 
     Without `extensions`, the clients' offer of coord's extensions is removed from their handshakes. The server then
     answers as a ZooKeeper does. With `has_operators`, all clients are operators. With `history_bytes`, the history is
-    only in that much memory.
+    only in that much memory. `level` is the cluster's feature level, which is lower during an upgrade.
     """
 
     def __init__(
@@ -201,6 +202,7 @@ class InlineServer:
         history_bytes: int | None = None,
         max_watch_bytes: int = MAX_WATCH_BYTES,
         sasl_users: dict[str, str] | None = None,
+        level: int = LATEST_FEATURE_LEVEL,
     ) -> None:
         self.on_request: Callable[[OpCode, Record | None], Action | Reply] = lambda opcode, record: Action.SERVE
         self.is_reachable = True
@@ -229,6 +231,7 @@ class InlineServer:
             history=history,
             max_watch_bytes=max_watch_bytes,
             sasl_users=sasl_users or {},
+            levels={1: level},
         )
         self._world.now += LATENESS
         self._own_sessions: set[int] = set()

@@ -24,7 +24,7 @@ from coord_client._profiles.servers import (
 from coord_client._profiles.values import KEYS, LIST_KEYS, TLS_FILE_KEYS, format_acl, parse_option, split_acl
 from coord_client.renewal import Renewable, read_tls_files
 from coord_protocol.address import parse_hosts
-from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
+from coord_protocol.records import ACL
 
 if TYPE_CHECKING:
     from ssl import SSLContext
@@ -40,7 +40,7 @@ class ConnectSettings:
 
     servers: str
     auth: tuple[tuple[str, str], ...] = field(repr=False)
-    default_acl: tuple[ACL, ...]
+    default_acl: tuple[ACL, ...] | None
     tls: Renewable[SSLContext] | None
     """Context for the chosen TLS files; None without such files."""
     environment: Mapping[str, str]
@@ -105,7 +105,7 @@ def choose_settings(
         read_auth = partial(_read_auth, given.get("profile"), profile.get("servers"))
         renewable_auth = Renewable("the profile's credentials", read_auth, warn=warn)
 
-    default_acl = values.get("default_acl") or OPEN_ACL_UNSAFE
+    default_acl = values.get("default_acl") or None
     return ConnectSettings(servers, auth, default_acl, tls, environment, renewable_auth)
 
 

@@ -33,6 +33,7 @@ NEITHER_READ_NOR_ACQUIRING: Final = {
     OpCode.MULTI_READ,
     OpCode.NOTIFICATION,
     OpCode.PING,
+    OpCode.PUT_PROTECTED,
     OpCode.PUT_TTL,
     OpCode.RAISE_SEQUENCE,
     OpCode.READ_SNAPSHOT,

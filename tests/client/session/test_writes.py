@@ -68,6 +68,7 @@ WRITES: Final[dict[str, tuple[OpCode, Write]]] = {
     "create with a lease": (OpCode.CREATE_WITH_LEASE, create_with_lease),
     "set": (OpCode.SET_DATA, lambda client: client.set("/a", b"new", 0)),
     "set_acl": (OpCode.SET_ACL, lambda client: client.set_acl("/a", READ_ACL_UNSAFE, 0)),
+    "put with an acl": (OpCode.PUT_PROTECTED, lambda client: client.put("/b", b"new", acl=READ_ACL_UNSAFE)),
     "put with a ttl": (OpCode.PUT_TTL, lambda client: client.put("/b", b"new", ttl=60)),
     "delete": (OpCode.DELETE, lambda client: client.delete("/a")),
     "multi": (OpCode.MULTI, lambda client: client.transaction(Create("/a/n-", sequence=True), Set("/a", b"new"))),
