@@ -155,7 +155,7 @@ def test_another_address_does_not_turn_off_tls_for_a_password(tmp_path: Path) ->
 @pytest.mark.parametrize(
     ("options", "variable", "expected"),
     [
-        ("", "", "world:anyone:cdrwa"),
+        ("", "", ""),
         ("--profile p", "", "auth::cdrwa"),
         ("", "auth::rw world:anyone:r", "auth::rw world:anyone:r"),
         ("--default-acl auth::r", "auth::rw", "auth::r"),
@@ -167,7 +167,7 @@ def test_default_acl_comes_from_option_variable_or_profile(
     @click.command()
     @connection_options
     def show_acl(cluster: ClusterOptions) -> None:
-        click.echo(" ".join(map(format_acl, cluster.default_acl)), nl=False)
+        click.echo(" ".join(map(format_acl, cluster.default_acl or ())), nl=False)
 
     (tmp_path / "coord.toml").write_text("p.default_acl = 'auth::cdrwa'")
     variables = {"XDG_CONFIG_HOME": str(tmp_path), "COORD_DEFAULT_ACL": variable}

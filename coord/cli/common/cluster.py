@@ -34,7 +34,7 @@ from coord.cli.common.parameters import Duration, Parsed
 from coord.cli.common.suggestions import find_similar_path
 from coord.cli.common.unfiltered import read_unfiltered
 from coord.platform.unix_tool import SIGNAL_CHECK_INTERVAL
-from coord_client import ACL, OPEN_ACL_UNSAFE, Client, SessionState
+from coord_client import ACL, Client, SessionState
 from coord_client._connecting import open_client
 from coord_client._operations.policies import read_crdt_type
 from coord_client._profiles.servers import DEFAULT_SERVERS
@@ -93,7 +93,7 @@ _OPTIONS: Final = (
     click.option(
         "--default-acl", type=acl_entry, multiple=True, envvar="COORD_DEFAULT_ACL", show_envvar=True,
         help="ACL entry for the znodes that commands create without --acl, such as auth::cdrwa; can be repeated.  "
-        "[default: world:anyone:cdrwa]",
+        "[default: inherited from a protected parent with a login or TLS; otherwise world:anyone:cdrwa]",
     ),
     click.option(
         "--tls-ca", type=_FILE, envvar="COORD_TLS_CA", show_envvar=True,
@@ -155,7 +155,7 @@ class ClusterOptions:
     needs_quorum: bool = field(default=True, kw_only=True)
     """Whether `read`, `write` and `run` use only servers that have a quorum."""
 
-    default_acl: tuple[ACL, ...] = OPEN_ACL_UNSAFE
+    default_acl: tuple[ACL, ...] | None = None
     tls: Renewable[SSLContext] | None = None
     environment: Mapping[str, str] = field(default_factory=dict)
     """Environment variables that direct a `coord` command in a child process to the same cluster. They contain no
@@ -208,6 +208,7 @@ class ClusterOptions:
         checked it. If connecting times out because the cluster has no leader, the `OperationTimeout` says so.
         """
         options.setdefault("default_acl", self.default_acl)
+        options.setdefault("warn_of_open_znodes", lambda text: click.echo(printable(f"warning: {text}"), err=True))
         options.setdefault("prefer_near", False)  # a move would show as an interruption, for example in `watch`
         if self.list_timeout is None:  # the user's --timeout includes the look-ups
             options.setdefault("look_up_timeout", LOOK_UP_TIMEOUT)

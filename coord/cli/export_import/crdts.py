@@ -7,7 +7,7 @@ from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.export_import.changes import Difference
 from coord.cli.export_import.document import Content
 from coord.core.state.subtrees.crdt.entries import ENTRY_OF, Unsupported, Value, Write, is_value_of
-from coord_client import OPEN_ACL_UNSAFE, Client
+from coord_client import INHERITED_ACL, OPEN_ACL_UNSAFE, Client
 from coord_client.crdt import send
 from coord_protocol.errors import ExtensionError, NoNode
 from coord_protocol.extensions import CrdtRequest
@@ -94,7 +94,7 @@ def _check_acl(change: Difference, desired: Mapping[str, Content]) -> None:
 
 async def check_default_acl(client: Client, changes: Sequence[Difference]) -> None:
     """Raise `Failure` if a new CRDT znode should get the client's default ACL, and would inherit another ACL."""
-    if client.default_acl == OPEN_ACL_UNSAFE:
+    if client.default_acl in (OPEN_ACL_UNSAFE, INHERITED_ACL):
         return
 
     new_acls = {change.path: change.new_acl for change in changes if change.new_acl}

@@ -14,6 +14,7 @@ from coord.cli.common.cluster import ClusterOptions, Work, cluster_options, json
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.lines import print_lines
 from coord.cli.common.parameters import VERSION, Duration, TakesNegativeValue
+from coord.cli.common.parents import create_guarding_parents
 from coord.cli.common.znode_documents import stat_document
 from coord.cli.common.znode_paths import znode_path
 from coord.core.state.znodes.acl import digest_of, fix_up, shown_to
@@ -109,7 +110,7 @@ def _find_first_given(options: Mapping[str, object]) -> str | None:
 @click.option("--if-absent", is_flag=True, help="Only create the znode; exit with 1 if it exists.")
 @click.option("--if-exists", is_flag=True, help="Only write to an existing znode; otherwise exit with 1.")
 @click.option("--version", type=VERSION, help="Write only if the znode has this version; otherwise exit with 1.")
-@click.option("-p", "--parents", is_flag=True, help="Also create missing parents, with the default ACL.")
+@click.option("-p", "--parents", is_flag=True, help="Also create missing parents.")
 @click.option("-s", "--sequence", is_flag=True, help="Append an increasing number to the name, and print the path.")
 @click.option("-e", "--ephemeral", is_flag=True, help="Delete the znode when the session ends; only in `coord shell`.")
 @click.option("--container", is_flag=True, help="Delete the znode some time after its last child.")
@@ -149,6 +150,9 @@ def put(
     An existing znode keeps its ACL and its kind, so --sequence, --ephemeral and --container imply --if-absent.
     With --acl, an existing znode is written only if it has that ACL. With --if-absent, VALUE may be left out.
 
+    Missing parents get --default-acl. Without that option, --acl also keeps other clients from deleting the znode: they
+    can at most list the new parents, and add children.
+
     With --ttl, an existing znode gets the new TTL, and is refused if it has no TTL. On ZooKeeper, which cannot do this,
     --ttl implies --if-absent.
 
@@ -175,7 +179,7 @@ def put(
     if not sequence:
         path = path.rstrip("/") or "/"
 
-    async def write(client: Client) -> tuple[str, Stat]:
+    async def write(client: Client, *, is_crdt: bool) -> tuple[str, Stat]:
         if updating_option:
             expected_version = ANY_VERSION if version is None else version
             return path, await client.set(path, data, expected_version)
@@ -193,7 +197,10 @@ def put(
             except NoNode as error:
                 if not parents:  # the client's message names its own option
                     raise NoNode(error.path, "give --parents", summary=error.summary) from None
-            await client.ensure_path(parent_of(path))  # `make_parents` would give `acl` to the parents too
+            if acl and cluster.default_acl is None and not is_crdt:  # a CRDT znode cannot be deleted
+                await create_guarding_parents(client, path, acl)
+            else:
+                await client.ensure_path(parent_of(path))  # `make_parents` would give `acl` to the parents too
 
     async def write_and_describe(client: Client) -> list[str]:
         is_crdt = not sequence and await read_crdt_type(client, path) is not None
@@ -202,7 +209,7 @@ def put(
         if acl and not creating_option and not accepts_parent_acl:
             await _check_acl(cluster, client, path, acl)
 
-        written, stat = await write(client)
+        written, stat = await write(client, is_crdt=is_crdt)
         if as_json:
             return [json.dumps({"path": written, **stat_document(stat)})]
         if is_crdt:
