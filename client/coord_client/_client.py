@@ -30,7 +30,7 @@ from coord_client.recipes.election import Election, Leadership, choose_election_
 from coord_client.recipes.holding import Held
 from coord_client.recipes.lease import Leases
 from coord_client.recipes.lock import Lock, LockLayout, choose_lock_format, lock_all
-from coord_client.recipes.once import once_per
+from coord_client.recipes.once import Run, once_per
 from coord_client.recipes.partitioner import Id, Partitioner
 from coord_client.recipes.queue._queue import DEFAULT_MAX_ATTEMPTS, Queue
 from coord_client.recipes.replicated._mapping import Replicated, replicated
@@ -235,39 +235,49 @@ class Client(BaseClient):
     def once_per(
         self,
         path: str,
-        interval: float,
+        interval: float | str,
         *,
+        tz: str | None = None,
         wait: bool = False,
         timeout: float | None = None,
+        max_hold: float | None = None,
         grace_period: float = DEFAULT_GRACE_PERIOD,
-    ) -> AbstractAsyncContextManager[Held | None]:
+    ) -> AbstractAsyncContextManager[Run | None]:
         """Run a periodic job on only one of several workers, like a distributed cron job.
 
-            async with client.once_per("/jobs/report", 60) as run:
+            async with client.once_per("/jobs/report", "30 2 * * *", tz="Europe/Berlin") as run:
                 if run:
-                    print("writing the report")
+                    print("writing the report for", run.scheduled_at)
 
         See `coord_client.recipes.once` for the exact guarantee.
 
         Arguments:
 
         - `path`: the znode under which the recipe keeps its state. All workers pass the same path.
-        - `interval`: length of a period in seconds. Each period has at most one run.
-        - `wait`: if another worker has the current period, wait for a later period instead of yielding None.
+        - `interval`: a cron expression, or the length of a period in seconds. Each tick or period has at most one run.
+          An expression has five fields, or six that begin with the second.
+        - `tz`: the time zone of a cron expression, such as "Europe/Berlin". The default is UTC.
+        - `wait`: wait until this worker gets a run, instead of yielding None. Even without it, a call with a cron
+          expression waits for a tick that is at most 60 s away, and for a run that delays its tick.
         - `timeout`: seconds to wait. The default, None, waits without a limit.
+        - `max_hold`: seconds after which the job's lock is lost and freed, even if the run hangs. `Held.renew` restarts
+          this timer. The default, None, sets no limit.
         - `grace_period`: seconds that a running job gets to finish in a graceful shutdown. The default is 20.
 
-        Returns a context manager that yields a `Held` on the chosen worker, and None on the other workers.
+        Returns a context manager that yields a `Run` on the chosen worker, and None on the other workers.
 
         Raises:
 
-        - `WaitTimeout`: with `wait`, this worker got no period until the timeout.
+        - `ValueError`: the expression or the zone is invalid, or the expression never fires.
+        - `WaitTimeout`: with `wait`, this worker got no run until the timeout.
         - `OperationTimeout`: no server answered within `timeout` or, without `wait`, within the client's
-          `retry_timeout`. If this worker was just claiming a period, that period is skipped.
+          `retry_timeout`. If this worker was just claiming a tick or a period, that one is skipped.
         - `QuotaExceeded`: the servers have no room for the run. With `wait` and no `timeout`, the call waits for room.
         - `LockLost`: the job's lock was lost during the block, or arrived after the client's close.
         """
-        return once_per(self, path, interval, wait=wait, timeout=timeout, grace_period=grace_period)
+        return once_per(
+            self, path, interval, tz=tz, wait=wait, timeout=timeout, max_hold=max_hold, grace_period=grace_period
+        )
 
     @overload
     def queue(

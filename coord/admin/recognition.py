@@ -8,7 +8,7 @@ coord's other recipes have this layout, in which N is a sequence number:
 
     queue       items/item-<priority>-N and dead/item-<priority>-N, each with its claim; kazoo: entry-<priority>-N
     partitions  workers/, lists/ and owners/<partition>/ with `Mark.PARTITION`; assignment
-    job         lock/ with `Mark.JOB`; clock
+    job         lock/ with `Mark.JOB`; clock; outcome
 
 A znode counts as a part of a recipe only if its name or its data is generated. A common name such as "clock" or "items"
 is never enough.
@@ -19,13 +19,13 @@ from collections.abc import Sequence
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from coord_client.recipes.once import CLOCK_DATA
+from coord_client.recipes.once._records import CLOCK, LOCK, OUTCOME, OUTCOME_PREFIX, decode_clock
 from coord_protocol.locks import UNLIMITED, Mark, parse_contender, parse_mark
 from coord_protocol.paths import SEQUENCE_DIGITS, split
 from coord_protocol.queues import CLAIM_PREFIX, DEAD, ERROR, ITEMS
 from coord_protocol.records import EventType
 
-INNER_NAMES: Final = (ITEMS, DEAD, "assignment", "clock")
+INNER_NAMES: Final = (ITEMS, DEAD, "assignment", CLOCK)
 """Each queue, set of partitions and job has a child with one of these names."""
 
 _ITEM_NUMBER: Final = rf"[0-9]{{3}}-[0-9]{{{SEQUENCE_DIGITS}}}"
@@ -126,7 +126,7 @@ def recognize_ephemeral(znode: str) -> RecipePart | None:
     match parse_mark(name):
         case Mark.ELECTION:
             return RecipePart(Recipe(parent, RecipeKind.ELECTION))
-        case Mark.JOB if directory == "lock":
+        case Mark.JOB if directory == LOCK:
             return RecipePart(Recipe(grandparent, RecipeKind.JOB))
         case Mark.PARTITION if split(grandparent)[1] == "owners":
             return RecipePart(Recipe(split(grandparent)[0], RecipeKind.PARTITIONS), directory)
@@ -157,7 +157,9 @@ def recognize_persistent(znode: str, change: EventType, data: bytes) -> Recipe |
     # The other recipes use common names, so the data has to match.
     if name == "assignment" and data.startswith(b'{"' + Mark.PARTITION.encode()):
         return Recipe(parent, RecipeKind.PARTITIONS)
-    if name == "clock" and data == CLOCK_DATA:
+    if name == CLOCK and decode_clock(data) is not None:
+        return Recipe(parent, RecipeKind.JOB)
+    if name == OUTCOME and data.startswith(OUTCOME_PREFIX):
         return Recipe(parent, RecipeKind.JOB)
     if _is_job_record(data):
         return Recipe(znode, RecipeKind.JOB)

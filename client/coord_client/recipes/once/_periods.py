@@ -1,0 +1,75 @@
+"""Competes for a period of an interval."""
+
+from math import inf
+
+import anyio
+
+from coord_client.recipes.once._records import format_time
+from coord_client.recipes.once._rules import Period, find_period
+from coord_client.recipes.once._worker import Reading, Win, Worker, warn
+from coord_protocol.printable import printable_time
+
+
+async def try_period(worker: Worker, until: float) -> Win | None:
+    """Claim the current period if it is due and the lock is free. This never waits, whatever `until` is."""
+    reading, last = await _read_period(worker)
+    if reading.now_ms < last.end_ms:
+        # The calls for one scheduled start come close together, and so do the calls of a worker that polls.
+        if reading.silence_ms >= worker.schedule.interval_ms // 4:
+            message = "skipped: the period of the run at %s lasts until %s; for a run at each start, use --cron"
+            warn(worker.path, message, format_time(reading.claim.run_ms), format_time(last.end_ms))
+        return None
+    if worker.is_stopping:  # while it held the lock, the other workers would leave the period to it
+        return None
+    if not await worker.contender.wait_until_granted(until=-inf):  # a try-lock
+        return None
+    # The job is not read again, which would take a write: the claim fails if the job's znode has changed.
+    return await _claim(worker, reading, last)
+
+
+async def wait_for_period(worker: Worker, until: float) -> Win | None:
+    """Sleep until a period is due, and compete for it, until a claim succeeds or the time `until` has passed."""
+    while True:
+        is_last_try = anyio.current_time() >= until
+        await worker.contender.try_delete_znode()  # do not sleep with the lock after a failed claim
+
+        reading, last = await _read_period(worker)
+        if worker.is_stopping:
+            await worker.sleep_until(until)
+        elif reading.now_ms < last.end_ms:
+            await worker.sleep_until(min(reading.to_loop_time(last.end_ms), until))
+        else:
+            if not await worker.contender.wait_until_granted(until=until):
+                return None
+            reading, last = await _read_period(worker)  # the previous holder may have claimed the period
+            if reading.now_ms >= last.end_ms and (win := await _claim(worker, reading, last)):
+                return win
+
+        if is_last_try:
+            return None
+
+
+async def _read_period(worker: Worker) -> tuple[Reading, Period]:
+    """Read the job and its last period. If that period is in the future, move it to the present."""
+    while True:
+        reading = await worker.read(measures_silence=not worker.waits)
+        last = find_period(reading.claim, reading.stat, worker.schedule.interval_ms, silence_ms=reading.silence_ms)
+        if last.start_ms <= reading.now_ms:
+            return reading, last
+
+        warn(worker.path, "the last run is in the future; check the clocks of the servers")
+        await worker.write(reading.claim._replace(period_start_ms=reading.now_ms), reading)
+
+
+async def _claim(worker: Worker, reading: Reading, last: Period) -> Win | None:
+    """Claim the period that follows `last`, while the worker holds the lock."""
+    # The period follows the previous one directly, but begins at most half an interval ago.
+    now_ms = reading.now_ms
+    start_ms = max(last.end_ms, now_ms - worker.schedule.interval_ms // 2)
+    if worker.waits and start_ms > last.end_ms:
+        start_ms = now_ms  # the first period, or the first after an outage
+
+    claim = reading.claim._replace(
+        last_run=format_time(now_ms), worker=worker.client.name, schedule=worker.schedule, period_start_ms=start_ms
+    )
+    return await worker.claim(claim, reading, printable_time(now_ms))

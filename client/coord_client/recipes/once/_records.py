@@ -1,0 +1,158 @@
+"""The data of a job's znodes. Times are Unix milliseconds on the cluster's clock. No I/O.
+
+Earlier releases share these znodes. They need `period_start_ms` in each claim, and their tools recognize a claim by
+`last_run` as its first field and `period_start_ms` as its last. Any client can write the znodes, so other fields of a
+wrong type count as missing.
+"""
+
+import json
+from contextlib import suppress
+from datetime import datetime
+from typing import Any, Final, NamedTuple, Self
+
+from coord_protocol.errors import InvalidRecord
+from coord_protocol.printable import printable_time
+
+CLOCK: Final = "clock"
+LOCK: Final = "lock"
+OUTCOME: Final = "outcome"
+
+CLOCK_DATA: Final = b"once_per"
+"""Data of the znode `clock`. A caller whose schedule is not the stored one appends its own: see `encode_clock`."""
+
+OUTCOME_PREFIX: Final = b'{"last_outcome": "'
+
+_MAX_MS: Final = 200_000_000_000_000
+"""Upper bound for a stored time or interval: the year 8307. Arithmetic on later dates could overflow."""
+
+
+class Schedule(NamedTuple):
+    """A cron expression with its zone, or an interval. A claim of an earlier release has neither."""
+
+    cron: str = ""
+    tz: str = ""
+    interval_ms: int = 0
+
+    def to_fields(self) -> dict[str, object]:
+        return {name: value for name, value in self._asdict().items() if value}
+
+    @classmethod
+    def from_fields(cls, fields: dict[str, Any]) -> Self:
+        return cls(_get_text(fields, "cron"), _get_text(fields, "tz"), _get_ms(fields, "interval_ms"))
+
+
+class Claim(NamedTuple):
+    """The data of the job's znode: its last claim. The defaults describe a job that has never been called."""
+
+    last_run: str = ""
+    """Time of the claim in ISO 8601, which also identifies the claim; "" before the first run."""
+    worker: str = ""
+    schedule: Schedule = Schedule()
+    tick_ms: int = 0
+    """Highest tick that has been claimed, by this claim or an earlier one."""
+    first_call_ms: int = 0
+    """Time of the first call with a cron expression."""
+    period_start_ms: int = 0
+    """Start of the claimed period, or the claimed tick."""
+    write: object = None
+    """The znode's czxid and version after this claim was written. They differ in a copy."""
+
+    run_ms: int = 0
+    """Time of the claim; 0 before the first run. It is derived from `last_run`, and not stored."""
+
+    def encode(self) -> bytes:
+        optional = {"tick_ms": self.tick_ms, "first_call_ms": self.first_call_ms}
+        fields = {"last_run": self.last_run, "worker": self.worker, **self.schedule.to_fields()}
+        fields |= {name: value for name, value in optional.items() if value}
+        return json.dumps(fields | {"write": self.write, "period_start_ms": self.period_start_ms}).encode()
+
+    @classmethod
+    def decode(cls, path: str, data: bytes, mtime: int) -> Self:
+        """Return the claim in a znode that was last written at `mtime`. Raises `InvalidRecord`."""
+        if not data:
+            return cls()
+        fields = _load_object(data)
+        if not isinstance(fields.get("period_start_ms"), int):
+            raise InvalidRecord(path, "its data was not written by once_per; give the job its own path")
+
+        last_run = _get_text(fields, "last_run")
+        run_ms = 0 if fields.get("last_run") == "" else mtime
+        with suppress(ValueError, OverflowError, OSError):
+            # `mtime` is later after an import, and earlier if the claim was rewritten after a jump of the clock.
+            run_ms = min(round(datetime.fromisoformat(last_run).timestamp() * 1000), mtime)
+        return cls(
+            last_run=last_run,
+            worker=_get_text(fields, "worker"),
+            schedule=Schedule.from_fields(fields),
+            tick_ms=_get_ms(fields, "tick_ms"),
+            first_call_ms=_get_ms(fields, "first_call_ms"),
+            period_start_ms=fields["period_start_ms"],
+            write=fields.get("write"),
+            run_ms=run_ms,
+        )
+
+
+class Outcome(NamedTuple):
+    """The data of the znode `outcome`: how the last run has ended. The defaults mean that none has."""
+
+    failure: str = ""
+    """Reason why the run has failed; "" after a success."""
+    worker: str = ""
+    ended_ms: int = 0
+    last_success_ms: int = 0
+    """End of the last run that has succeeded; 0 if none has."""
+    claim: str = ""
+    """`Claim.last_run` during the run. If it differs from the job's, a later run has begun, and has not ended."""
+
+    def encode(self) -> bytes:
+        return json.dumps({"last_outcome": "failed" if self.failure else "succeeded", **self._asdict()}).encode()
+
+    @classmethod
+    def decode(cls, data: bytes) -> Self | None:
+        """Return the outcome, or None if the data is not an outcome."""
+        if not data.startswith(OUTCOME_PREFIX):
+            return None
+        fields = _load_object(data)
+        return cls(
+            failure=_get_text(fields, "failure"),
+            worker=_get_text(fields, "worker"),
+            ended_ms=_get_ms(fields, "ended_ms"),
+            last_success_ms=_get_ms(fields, "last_success_ms"),
+            claim=_get_text(fields, "claim"),
+        )
+
+
+def encode_clock(own: Schedule, stored: Schedule) -> bytes:
+    """Return what a caller writes to `clock`. A changed schedule thus shows in the tools before its first claim."""
+    is_replacement = own != stored and bool(own.cron or (any(own) and any(stored)))
+    if not is_replacement:
+        return CLOCK_DATA
+    return CLOCK_DATA + json.dumps(own.to_fields()).encode()
+
+
+def decode_clock(data: bytes) -> Schedule | None:
+    """Return the schedule in the data of `clock`, which is usually empty; None if the znode is not a job's."""
+    if data != CLOCK_DATA and not data.startswith(CLOCK_DATA + b'{"'):
+        return None
+    return Schedule.from_fields(_load_object(data.removeprefix(CLOCK_DATA)))
+
+
+def format_time(time_ms: int) -> str:
+    return printable_time(time_ms).isoformat(timespec="milliseconds")
+
+
+def _load_object(data: bytes) -> dict[str, Any]:
+    with suppress(ValueError, RecursionError):
+        if isinstance(fields := json.loads(data), dict):
+            return fields
+    return {}
+
+
+def _get_text(fields: dict[str, Any], name: str) -> str:
+    text = fields.get(name)
+    return text if isinstance(text, str) else ""
+
+
+def _get_ms(fields: dict[str, Any], name: str) -> int:
+    number = fields.get(name)
+    return number if isinstance(number, int) and 0 <= number <= _MAX_MS else 0
