@@ -103,6 +103,10 @@ class LeaderTime:
     def now_ms(self) -> int:
         return int(self._ms)
 
+    def end_jump_delay(self) -> None:
+        """Believe the wall clock in the next turn. The simulator calls this after it has set all wall clocks."""
+        self._jump_at = -inf
+
     def advance(self) -> None:
         """Advance the time to the present turn, by the rules of this module."""
         now = self._clock.now

@@ -87,6 +87,10 @@ class Proposer:
         self._advanced_at = now
 
     @property
+    def time(self) -> LeaderTime:
+        return self._time
+
+    @property
     def clock_ms(self) -> int:
         """The lease clock in milliseconds."""
         return int(self._clock * 1000)
