@@ -80,7 +80,7 @@ class SimulatedCluster:
             environment.timeline,
             rate=rng.uniform(*self.profile.rates),
             origin=rng.uniform(0, 1e6),
-            wall_ms=WALL_START_MS + rng.randint(-MAX_WALL_ERROR_MS, MAX_WALL_ERROR_MS),
+            wall_ms=self.profile.wall_start_ms or WALL_START_MS + rng.randint(-MAX_WALL_ERROR_MS, MAX_WALL_ERROR_MS),
         )
         server = Server(member, environment, clock, initial_members, self._configure, self._observe)
         self.servers[member] = server

@@ -44,6 +44,9 @@ class ClusterProfile:
     rates: tuple[float, float] = (1.0, 1.0)
     """Lowest and highest rate of a server's clock, relative to true time."""
 
+    wall_start_ms: int | None = None
+    """Reading of all wall clocks at the start, in milliseconds since 1970; None for clocks that differ."""
+
     network: NetworkProfile = field(default_factory=NetworkProfile)
     """Network between the members."""
 

@@ -5,6 +5,7 @@ See `coord/docs/guides/testing.md`.
 
 from collections.abc import AsyncIterator, Collection
 from contextlib import asynccontextmanager
+from datetime import datetime, timedelta
 from itertools import permutations, product
 from math import inf
 from random import Random
@@ -13,6 +14,7 @@ from typing import Any, Final, TypeAlias
 import trio
 
 from coord.core.raft.types import MemberId
+from coord.core.replica.cluster_time import MAX_SKEW
 from coord.testing.sim.cluster import SimulatedCluster
 from coord.testing.sim.hosts import Host, with_parents
 from coord.testing.sim.profile import ClusterProfile
@@ -21,6 +23,8 @@ from coord.testing.sim.timing.clock import Timeline
 from coord.testing.sim.timing.scheduler import Scheduler, virtual_time
 from coord.testing.sim.trace import Trace
 from coord_client import Client
+from coord_protocol.arguments import require_type
+from coord_protocol.printable import printable_time
 
 Target: TypeAlias = int | str | Client
 """A server by its number, or a client by its name or its object."""
@@ -32,7 +36,7 @@ TIME_LIMIT: Final = 3600.0
 
 @asynccontextmanager
 async def simulated(
-    seed: int = 0, servers: int = 3, *, time_limit: float = TIME_LIMIT
+    seed: int = 0, servers: int = 3, *, time_limit: float = TIME_LIMIT, start: datetime | None = None
 ) -> AsyncIterator["SimulatedWorld"]:
     """Simulate a cluster and its clients in virtual time, to test an application under faults quickly and repeatably.
 
@@ -48,7 +52,9 @@ async def simulated(
 
     - `seed`: determines the order of tasks and all delays, so the same seed gives the same run; 0 by default.
     - `servers`: number of servers, from 1 to 9; 3 by default.
-    - `time_limit`: maximum duration in virtual seconds; one hour by default.
+    - `time_limit`: maximum duration in virtual seconds; one hour by default. `jump_clock` uses none of it.
+    - `start`: the cluster's date and time, with a time zone, when the servers start. That is about a second before the
+      block begins. By default, it is in November 2023, and the servers' clocks differ by up to 10 s.
 
     Returns an async context manager that yields the `SimulatedWorld`.
 
@@ -56,15 +62,16 @@ async def simulated(
 
     - `AssertionError`: the block lasts longer than `time_limit`.
     - `RuntimeError`: the caller is not a trio task, or its trio run already has a simulation.
-    - `ValueError`: `servers` is out of range.
+    - `ValueError`: `servers` is out of range, or `start` has no time zone.
     """
     if not trio.lowlevel.in_trio_task():
         raise RuntimeError("coord.simulated() needs trio: use `trio.run` or pytest-trio; on asyncio, coord.embedded()")
     if not 1 <= servers <= MAX_SERVERS:
         raise ValueError(f"servers={servers}: a simulated cluster has 1 to {MAX_SERVERS}")
+    start_ms = None if start is None else _convert_to_ms(start)
     try:
         async with virtual_time(Timeline(), seed, time_limit) as scheduler:
-            profile = ClusterProfile(seed=seed, members=servers)
+            profile = ClusterProfile(seed=seed, members=servers, wall_start_ms=start_ms)
             world = SimulatedWorld(SimulatedCluster(profile, scheduler.timeline, Random(seed), Trace()), scheduler)
             await world.wait_for_leader()
             yield world
@@ -158,6 +165,47 @@ class SimulatedWorld:
         self._hosts[client] = host
         _record_callers(client, host)
         return client
+
+    # -- the date and the time of day
+
+    @property
+    def now(self) -> datetime:
+        """The cluster's date and time, in UTC. Periodic jobs and the times of znodes follow this clock."""
+        server = self._server(self.leader or self.servers[0])
+        return printable_time(server.clock.wall_ms())
+
+    async def jump_clock(self, to: datetime | timedelta) -> None:
+        """Set the cluster's date and time, for example to test a nightly job. This waits for a quorum.
+
+            await world.jump_clock(timedelta(days=1))
+
+        Trio's clock does not jump, so no sleep ends, and no session or lease expires. A worker that waits in `once_per`
+        notices the jump within a virtual minute.
+
+        Arguments:
+
+        - `to`: the new time, with a time zone, or the distance to it. It may be in the past. The cluster follows a step
+          back of at most 30 s only gradually.
+
+        Raises:
+
+        - `ValueError`: `to` has no time zone.
+        """
+        now = self.now
+        by_ms = _convert_to_ms(now + to if isinstance(to, timedelta) else to) - _convert_to_ms(now)
+        for server in self._cluster.servers.values():
+            server.clock.set_wall(by_ms)
+
+        # A leader would ignore a large difference for ten minutes. Its successor may have to repeat the jump.
+        while True:
+            leader = self._cluster.leader()
+            if leader is not None and (proposer := leader.replica.context.sender.proposer) is not None:
+                committed_ms = leader.replica.context.sender.cluster_time.now_ms
+                if abs(committed_ms - _convert_to_ms(self.now)) <= MAX_SKEW * 1000:
+                    break
+                proposer.time.end_jump_delay()
+            await trio.sleep(0.01)
+        await trio.lowlevel.checkpoint()
 
     # -- network
 
@@ -284,6 +332,13 @@ class SimulatedWorld:
         if number not in self.servers:
             raise ValueError(f"there is no server {number!r}: the servers are {self.servers}; clients have `pause`")
         return self._cluster.servers[MemberId(number)]
+
+
+def _convert_to_ms(time: datetime) -> int:
+    require_type("the time", time, datetime)
+    if time.utcoffset() is None or time.timestamp() <= 0:
+        raise ValueError(f"the time {time} needs a time zone, such as tzinfo=datetime.UTC, and must be after 1970")
+    return round(time.timestamp() * 1000)
 
 
 def _record_callers(client: Client, host: Host) -> None:
