@@ -1,6 +1,6 @@
 """Run a job on one of several workers: at each tick of a cron expression, or once per period of an interval.
 
-    async with client.once_per("/jobs/report", "30 2 * * *", tz="Europe/Berlin", wait=True) as run:
+    async with client.once_per("/jobs/report", "* * * * *", wait=True) as run:
         print("writing the report for", run.scheduled_at)       # without a scheduler, called in a loop
 
     async with client.once_per("/jobs/poll", 60) as run:        # called by a scheduler on each machine
@@ -39,8 +39,8 @@ full minute could not promise this: the calls of several schedulers would arrive
 `wait`, the first period, and the first after an outage, begins at its claim, so runs are a whole interval apart.
 
 A shorter interval applies at once. After a change to a longer interval, the last period keeps its length, except for
-workers that wait or poll. A skipped call logs a warning if no worker has called for a quarter of an interval, because
-it is then probably a scheduled start that gets no run.
+workers that wait or poll. A skipped call logs a warning if it is probably a scheduled start that gets no run: no worker
+has called for a quarter of an interval, and the last run was out of rhythm or is half an interval old.
 
 A jump of the cluster's clock forward shortens one period. After a jump back, the current period ends at most one
 interval after the next call. The cluster's time follows the leader's clock, although coord adopts a large difference

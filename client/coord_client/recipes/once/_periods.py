@@ -5,7 +5,7 @@ from math import inf
 import anyio
 
 from coord_client.recipes.once._records import format_time
-from coord_client.recipes.once._rules import Period, find_period
+from coord_client.recipes.once._rules import Period, find_period, is_skip_ordinary
 from coord_client.recipes.once._worker import Reading, Win, Worker, warn
 from coord_protocol.printable import printable_time
 
@@ -14,8 +14,8 @@ async def try_period(worker: Worker, until: float) -> Win | None:
     """Claim the current period if it is due and the lock is free. This never waits, whatever `until` is."""
     reading, last = await _read_period(worker)
     if reading.now_ms < last.end_ms:
-        # The calls for one scheduled start come close together, and so do the calls of a worker that polls.
-        if reading.silence_ms >= worker.schedule.interval_ms // 4:
+        interval_ms = worker.schedule.interval_ms
+        if not is_skip_ordinary(reading.claim, interval_ms, now_ms=reading.now_ms, silence_ms=reading.silence_ms):
             message = "skipped: the period of the run at %s lasts until %s; for a run at each start, use --cron"
             warn(worker.path, message, format_time(reading.claim.run_ms), format_time(last.end_ms))
         return None
@@ -70,6 +70,10 @@ async def _claim(worker: Worker, reading: Reading, last: Period) -> Win | None:
         start_ms = now_ms  # the first period, or the first after an outage
 
     claim = reading.claim._replace(
-        last_run=format_time(now_ms), worker=worker.client.name, schedule=worker.schedule, period_start_ms=start_ms
+        last_run=format_time(now_ms),
+        worker=worker.client.name,
+        schedule=worker.schedule,
+        period_start_ms=start_ms,
+        gap_ms=max(now_ms - reading.claim.run_ms, 0) if reading.claim.run_ms else 0,
     )
     return await worker.claim(claim, reading, printable_time(now_ms))

@@ -54,6 +54,8 @@ class Claim(NamedTuple):
     """Time of the first call with a cron expression."""
     period_start_ms: int = 0
     """Start of the claimed period, or the claimed tick."""
+    gap_ms: int = 0
+    """Time from the previous claim to this claim of a period; 0 if there was none."""
     write: object = None
     """The znode's czxid and version after this claim was written. They differ in a copy."""
 
@@ -61,7 +63,7 @@ class Claim(NamedTuple):
     """Time of the claim; 0 before the first run. It is derived from `last_run`, and not stored."""
 
     def encode(self) -> bytes:
-        optional = {"tick_ms": self.tick_ms, "first_call_ms": self.first_call_ms}
+        optional = {"tick_ms": self.tick_ms, "first_call_ms": self.first_call_ms, "gap_ms": self.gap_ms}
         fields = {"last_run": self.last_run, "worker": self.worker, **self.schedule.to_fields()}
         fields |= {name: value for name, value in optional.items() if value}
         return json.dumps(fields | {"write": self.write, "period_start_ms": self.period_start_ms}).encode()
@@ -87,6 +89,7 @@ class Claim(NamedTuple):
             tick_ms=_get_ms(fields, "tick_ms"),
             first_call_ms=_get_ms(fields, "first_call_ms"),
             period_start_ms=fields["period_start_ms"],
+            gap_ms=_get_ms(fields, "gap_ms"),
             write=fields.get("write"),
             run_ms=run_ms,
         )

@@ -86,3 +86,13 @@ def find_period(stored: Claim, stat: Stat, interval_ms: int, *, silence_ms: int)
     if stored.write == [stat.czxid, stat.version]:
         start_ms = max(start_ms, stat.mtime - length_ms // 2)
     return Period(start_ms, start_ms + length_ms)
+
+
+def is_skip_ordinary(stored: Claim, interval_ms: int, *, now_ms: int, silence_ms: int) -> bool:
+    """Return whether the last run explains why a call is skipped. Otherwise a scheduled start probably gets no run."""
+    # The calls for one scheduled start come close together, and so do the calls of a worker that polls.
+    if silence_ms < interval_ms // 4:
+        return True
+    # A scheduler may be later than that. Unlike a run by hand, the run that it follows has kept the rhythm.
+    has_kept_rhythm = abs(stored.gap_ms - interval_ms) <= interval_ms // 10
+    return has_kept_rhythm and now_ms - stored.run_ms < interval_ms // 2
