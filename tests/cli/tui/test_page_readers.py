@@ -160,6 +160,7 @@ async def test_summary_ignores_invalid_data_but_no_programming_error(client: Cli
         await client.set(path, b'{"worker": 1}')
 
     assert (await read_summary(client, partitions, 0, 0)).text == ""
+    await client.set("/r", b'{"period_start_ms": 1}')
     with pytest.raises(TypeError):
         await read_summary(client, job, 0, "now")
 

@@ -140,6 +140,7 @@ class HistoryFollower:
             ("the history", partial(self._read_changes, client, view, 0.4 * seconds)),
             ("the history", partial(self._read_changed_locks, client, view, 0.15 * seconds)),
             ("the history", partial(self._read_hold_starts, client, view, 0.15 * seconds)),
+            ("the periodic jobs", partial(self._summaries.search_jobs, client, 0.1 * seconds)),
             ("the state of the recipes", partial(self._summaries.update_recipes, client, view, 0.3 * seconds)),
         ]
         problems = []

@@ -97,6 +97,9 @@ class Trouble(IntEnum):
     LONG_HOLD = auto()
     TIMEOUTS = auto()
     QUOTA = auto()
+    JOB_HANGS = auto()
+    JOB_FAILED = auto()
+    JOB_OVERDUE = auto()
     DEAD_LETTERS = auto()
     OLD_JOB = auto()
     LONG_WAIT = auto()
@@ -112,6 +115,9 @@ class Summary(NamedTuple):
 
     oldest_due_age: float = 0.0
     """Seconds for which the oldest due item of a queue has waited for a consumer."""
+
+    job_trouble: tuple[tuple[Trouble, str], ...] = ()
+    """Each kind of trouble of a periodic job, with its text."""
 
 
 class Row(NamedTuple):

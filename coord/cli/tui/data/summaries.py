@@ -4,18 +4,21 @@ import json
 from collections.abc import Sequence
 from contextlib import suppress
 from itertools import zip_longest
+from math import inf
 from typing import Final, TypeVar
 
 import msgspec
 import trio
 
 from coord.admin import RecipeKind
+from coord.admin.jobs import JobProblem, JobSearch, read_job
 from coord.admin.queues import read_queue
 from coord.admin.quotas import read_quotas
 from coord.admin.recognition import Recipe
 from coord.cli.common.chroot import within_chroot
-from coord.cli.common.formatting import count, duration, quantity
-from coord.cli.tui.data.rows import Row, Summary
+from coord.cli.common.formatting import count, quantity
+from coord.cli.common.jobs import describe_job, describe_job_problem
+from coord.cli.tui.data.rows import Row, Summary, Trouble
 from coord.cli.tui.data.view import ClusterView
 from coord_client import Client
 from coord_protocol.errors import NoAuth, NoNode
@@ -25,6 +28,14 @@ T = TypeVar("T")
 
 MAX_IDLE_RECIPES: Final = 200
 QUERY_TIMEOUT: Final = 5.0  # seconds
+SEARCH_PAUSE: Final = 600.0  # seconds between two searches for jobs; the history shows each job that runs meanwhile
+
+JOB_TROUBLE: Final = {
+    JobProblem.FAILED: Trouble.JOB_FAILED,
+    JobProblem.HANGS: Trouble.JOB_HANGS,
+    JobProblem.OVERDUE: Trouble.JOB_OVERDUE,
+    JobProblem.AHEAD: Trouble.JOB_OVERDUE,
+}
 
 KINDS_WITH_SUMMARY: Final = frozenset({RecipeKind.QUEUE, RecipeKind.PARTITIONS, RecipeKind.JOB})
 """Kinds that are listed even while they have no holder."""
@@ -37,6 +48,10 @@ class Summaries:
         self._by_recipe: dict[Recipe, Summary] = {}
         """The least recently read summary comes first."""
         self._full_quotas: list[Row] = []
+        self._search = JobSearch()
+        self._next_search_at = -inf
+        self._unread_jobs: set[Recipe] = set()
+        """Jobs that the search has found, until their first summary."""
 
     def remember(self, recipe: Recipe) -> None:
         """Remember a recipe that the history has shown, so that it is listed although it has no holder now."""
@@ -61,6 +76,20 @@ class Summaries:
                 (path,) = within_chroot([use.path], chroot) or ["/"]  # a quota above the chroot limits all of it
                 self._full_quotas.append(Row(path, RecipeKind.ZNODE, summary=Summary(str(use.fullest)), quota=use))
 
+    async def search_jobs(self, client: Client, seconds: float) -> None:
+        """Continue the search for idle jobs for about `seconds`. A job that is overdue is in no recent history."""
+        now = trio.current_time()
+        if now >= self._next_search_at:
+            self._search = JobSearch()
+            self._next_search_at = now + SEARCH_PAUSE
+        while not self._search.is_over:
+            with trio.fail_after(QUERY_TIMEOUT):
+                await self._search.step(client)
+            self._unread_jobs.update(Recipe(path, RecipeKind.JOB) for path in self._search.found)
+            self._search.found.clear()
+            if trio.current_time() >= now + seconds:
+                return
+
     async def update_recipes(self, client: Client, view: ClusterView, seconds: float) -> None:
         """Refresh summaries for about `seconds`, and forget the recipes that no longer need a row."""
         deadline = trio.current_time() + seconds
@@ -68,19 +97,21 @@ class Summaries:
         # The servers name the queues that have items, including those that no consumer has ever used.
         queue_paths = within_chroot({path for status in view.statuses for path in status.queues}, view.chroot)
         in_use = holders.keys() | {Recipe(path, RecipeKind.QUEUE) for path in queue_paths}
-        new_recipes = sorted(in_use - self._by_recipe.keys())
+        self._unread_jobs -= self._by_recipe.keys()
+        new_recipes = sorted((in_use | self._unread_jobs) - self._by_recipe.keys())
 
         # New and known recipes alternate, so that neither group starves.
         pairs = zip_longest(new_recipes, list(self._by_recipe))
         for recipe in [recipe for pair in pairs for recipe in pair if recipe is not None]:
             # Move the recipe to the back first, so that a query that keeps failing does not block the other recipes.
             self._by_recipe[recipe] = self._by_recipe.pop(recipe, Summary())
+            self._unread_jobs.discard(recipe)
             summary = Summary()
             with trio.fail_after(QUERY_TIMEOUT), suppress(NoAuth):
                 summary = await read_summary(client, recipe, holders.get(recipe, 0), view.wall_ms)
 
             # Keep an idle recipe only while there is room. An empty text means that the recipe is gone or unreadable.
-            is_needed = recipe in holders or summary.dead_letters or summary.oldest_due_age
+            is_needed = recipe in holders or summary.dead_letters or summary.oldest_due_age or summary.job_trouble
             if summary.text and (is_needed or len(self._by_recipe) <= MAX_IDLE_RECIPES):
                 self._by_recipe[recipe] = summary
             else:
@@ -124,10 +155,11 @@ async def _summarize_partitions(client: Client, path: str, holders: int) -> Summ
 
 
 async def _summarize_job(client: Client, path: str, now_ms: int) -> Summary:
-    data, stat = await client.get(path)
-    if _decode_json(data, dict[str, object]) is None:
+    job = await read_job(client, path, now_ms)
+    if job is None:
         return Summary()
-    return Summary(f"ran {duration(max(now_ms - stat.mtime, 0) / 1000)} ago")
+    trouble = [(JOB_TROUBLE[problem], describe_job_problem(job, problem, now_ms)) for problem in job.problems]
+    return Summary(describe_job(job, now_ms), job_trouble=tuple(trouble))
 
 
 def _decode_json(data: bytes, shape: type[T]) -> T | None:

@@ -1,0 +1,45 @@
+"""Describes periodic jobs in the words that `coord top` and `coord doctor` share."""
+
+from math import inf
+from typing import assert_never
+
+from coord.admin.jobs import JobProblem, JobStatus
+from coord.cli.common.formatting import duration
+
+
+def describe_job(job: JobStatus, now_ms: int) -> str:
+    """Return the last outcome and the next tick."""
+    outcome = job.outcome
+    if outcome.ended_ms:
+        parts = [f"{'failed' if outcome.failure else 'succeeded'} {_format_span(outcome.ended_ms, now_ms)} ago"]
+    elif job.claim.run_ms:
+        verb = "ran" if job.running_since_ms is None else "started"
+        parts = [f"{verb} {_format_span(job.claim.run_ms, now_ms)} ago"]
+    else:
+        parts = ["no run yet"]
+
+    if job.next_ms != inf:
+        parts.append(f"next in {_format_span(now_ms, job.next_ms)}" if job.next_ms > now_ms else "due")
+    return ", ".join(parts)
+
+
+def describe_job_problem(job: JobStatus, problem: JobProblem, now_ms: int) -> str:
+    outcome = job.outcome
+    match problem:
+        case JobProblem.FAILED:
+            success = "no success yet"
+            if outcome.last_success_ms:
+                success = f"last success {_format_span(outcome.last_success_ms, now_ms)} ago"
+            return f"failed on {outcome.worker} ({outcome.failure}), {success}"
+        case JobProblem.HANGS:
+            return f"still running {_format_span(job.due_ms, now_ms)} after its next run was due"
+        case JobProblem.OVERDUE:
+            return f"overdue by {_format_span(job.due_ms, now_ms)}"
+        case JobProblem.AHEAD:
+            return f"its last tick is {_format_span(now_ms, job.claim.tick_ms)} in the future"
+        case _:
+            assert_never(problem)
+
+
+def _format_span(since_ms: float, until_ms: float) -> str:
+    return duration(max(until_ms - since_ms, 0) / 1000)

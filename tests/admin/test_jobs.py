@@ -1,0 +1,212 @@
+"""The outcomes that periodic jobs record, the problems that the tools derive from them, and the search for jobs."""
+
+import json
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from datetime import UTC, datetime, timedelta
+
+import pytest
+import trio
+
+import coord
+from coord.admin.jobs import JobProblem, JobSearch, JobStatus, read_job
+from coord.admin.recognition import Recipe, RecipeKind, recognize_persistent
+from coord_client import Client, Create, LockLost, WaitTimeout
+from coord_client._profiles.values import parse_acl
+from coord_client.recipes.once import repeat_now
+from coord_protocol.records import EventType
+
+PATH = "/jobs/report"
+NIGHTLY = "30 2 * * *"
+TICK = datetime(2030, 1, 10, 2, 30, tzinfo=UTC)
+MINUTE, DAY = timedelta(minutes=1), timedelta(days=1)
+
+
+class Scene:
+    def __init__(self, world: coord.SimulatedWorld, worker: Client, operator: Client) -> None:
+        self.world = world
+        self.worker = worker
+        self.operator = operator
+
+    async def read(self) -> JobStatus:
+        job = await read_job(self.operator, PATH, round(self.world.now.timestamp() * 1000))
+        assert job is not None
+        return job
+
+    async def problems_at(self, time: datetime) -> tuple[JobProblem, ...]:
+        await self.world.jump_clock(time)
+        return (await self.read()).problems
+
+    async def run(self, schedule: str | float = NIGHTLY, error: BaseException | None = None) -> None:
+        async with self.worker.once_per(PATH, schedule) as run:
+            assert run
+            if error:
+                raise error
+
+
+@asynccontextmanager
+async def open_scene() -> AsyncIterator[Scene]:
+    async with coord.simulated(servers=1, start=TICK) as world:
+        yield Scene(world, await world.connect("worker", session_timeout=4), await world.connect("operator"))
+
+
+async def test_failure_keeps_the_last_success_until_a_forced_run_succeeds() -> None:
+    async with open_scene() as scene:
+        with pytest.raises(SystemExit):
+            await scene.run(error=SystemExit(0))
+        good = await scene.read()
+        await scene.world.jump_clock(DAY)
+        with pytest.raises(KeyError):
+            await scene.run(error=KeyError())
+        failed = await scene.read()
+        async with repeat_now(scene.operator, PATH, None, max_hold=None, grace_period=0):
+            pass
+        repeated = await scene.read()
+
+    assert (good.problems, good.next_ms) == ((), (TICK + DAY).timestamp() * 1000)
+    assert good.outcome.ended_ms == pytest.approx(TICK.timestamp() * 1000, abs=3000)
+    assert (failed.problems, failed.outcome.failure) == ((JobProblem.FAILED,), "KeyError")
+    assert failed.outcome.last_success_ms == good.outcome.ended_ms
+    assert (repeated.problems, repeated.outcome.worker) == ((), "operator")
+
+
+@pytest.mark.parametrize("end", ["crash", "revocation", "cancellation", "max_hold", "record_failure"])
+async def test_run_that_does_not_finish_has_failed(end: str) -> None:
+    async with open_scene() as scene:
+        with suppress(LockLost), trio.CancelScope() as scope:
+            async with scene.worker.once_per(PATH, NIGHTLY, max_hold=5 if end == "max_hold" else None) as run:
+                assert run
+                assert (await scene.read()).problems == ()
+                match end:
+                    case "crash":
+                        scene.world.partition({"worker"}, {1})
+                    case "revocation":
+                        await scene.operator.delete(run.znode)
+                    case "cancellation":
+                        scope.cancel()
+                    case "record_failure":
+                        run.record_failure("\udc80" * 10**6)
+                await trio.sleep(10)
+        await trio.sleep(5)
+        job = await scene.read()
+
+    assert (job.problems, job.outcome.worker, job.running_since_ms) == ((JobProblem.FAILED,), "worker", None)
+
+
+async def test_max_hold_frees_the_lock_of_a_run_that_hangs() -> None:
+    async def hang() -> None:
+        async with scene.worker.once_per(PATH, NIGHTLY, max_hold=2):
+            with trio.CancelScope(shield=True):
+                await trio.sleep(5)
+                seen.append(await scene.read())
+
+    seen: list[JobStatus] = []
+    async with open_scene() as scene:
+        with pytest.raises(LockLost):
+            await hang()
+
+    assert [(job.problems, job.running_since_ms) for job in seen] == [((JobProblem.FAILED,), None)]
+
+
+@pytest.mark.parametrize(
+    "obstacle", [Create(f"{PATH}/outcome", b"mine"), Create(f"{PATH}/outcome", acl=[parse_acl("world:anyone:r")])]
+)
+async def test_refused_outcome_hides_no_result_and_keeps_no_lock(
+    obstacle: Create, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with open_scene() as scene:
+        await scene.operator.ensure_path(PATH)
+        await scene.operator.transaction(obstacle)
+
+        await scene.run()
+        await scene.world.jump_clock(DAY)
+        with pytest.raises(KeyError):
+            await scene.run(error=KeyError())
+
+        assert await scene.worker.get_children(f"{PATH}/lock") == []
+        assert (await scene.worker.get(obstacle.path)).data == obstacle.data
+    assert len(caplog.records) == 2
+
+
+async def test_outcome_does_not_bring_back_a_deleted_job() -> None:
+    async with open_scene() as scene:
+        with suppress(LockLost):
+            async with scene.worker.once_per(PATH, NIGHTLY):
+                await scene.operator.delete("/jobs", recursive=True)
+        await trio.sleep(1)
+
+        assert await scene.operator.exists("/jobs") is None
+
+
+async def test_job_hangs_past_its_next_tick_and_is_overdue_ten_minutes_after_it() -> None:
+    async with open_scene() as scene:
+        async with scene.worker.once_per(PATH, NIGHTLY):
+            assert await scene.problems_at(TICK + DAY - MINUTE) == ()
+            assert await scene.problems_at(TICK + DAY + MINUTE) == (JobProblem.HANGS,)
+
+        assert await scene.problems_at(TICK + DAY + 9 * MINUTE) == ()
+        assert await scene.problems_at(TICK + DAY + 11 * MINUTE) == (JobProblem.OVERDUE,)
+        assert await scene.problems_at(TICK - DAY) == (JobProblem.AHEAD,)
+
+
+async def test_interval_is_overdue_after_a_whole_period_without_a_run() -> None:
+    async with open_scene() as scene:
+        await scene.run(3600)
+
+        assert await scene.problems_at(TICK + 119 * MINUTE) == ()
+        assert await scene.problems_at(TICK + 121 * MINUTE) == (JobProblem.OVERDUE,)
+
+
+async def test_changed_expression_counts_before_its_first_run() -> None:
+    first = TICK.replace(month=2, day=1)
+    async with open_scene() as scene:
+        await scene.run()
+        with pytest.raises(WaitTimeout):
+            async with scene.worker.once_per(PATH, "30 2 1 * *", wait=True, timeout=0):
+                pass
+
+        assert await scene.problems_at(TICK + 5 * DAY) == ()
+        assert (await scene.read()).next_ms == first.timestamp() * 1000
+        assert await scene.problems_at(first + DAY) == (JobProblem.OVERDUE,)
+        for name in "", "/clock", "/outcome":
+            data, _ = await scene.operator.get(PATH + name)
+            assert recognize_persistent(PATH + name, EventType.CREATED, data) == Recipe(PATH, RecipeKind.JOB)
+
+
+async def test_run_of_an_earlier_release_has_no_outcome_and_no_problem() -> None:
+    async with open_scene() as scene:
+        with suppress(KeyError):
+            await scene.run(error=KeyError())
+        await scene.worker.set(f"{PATH}/clock", b"once_per")
+        await scene.worker.set(PATH, b'{"last_run": "2030-01-10T02:30:01.000+00:00", "period_start_ms": 1}')
+
+        assert await scene.problems_at(TICK + 100 * DAY) == ()
+
+
+@pytest.mark.parametrize("value", [None, -1, 10**400, 199_999_999_999_999, "x", "0001-01-01", [], 1e308], ids=type)
+async def test_fields_that_another_client_has_written_raise_no_error(value: object) -> None:
+    async with open_scene() as scene:
+        await scene.run()
+        for path in PATH, f"{PATH}/outcome":
+            fields = json.loads((await scene.worker.get(path)).data)
+            for name in fields.keys() - {"period_start_ms"}:
+                await scene.worker.set(path, json.dumps(fields | {name: value}).encode())
+                await scene.read()
+
+
+async def test_limited_search_finds_a_deep_job_beside_a_wide_directory() -> None:
+    async with open_scene() as scene:
+        client = scene.worker
+        await client.transaction(Create("/a"), Create("/a/clock"), *(Create(f"/a/{number}") for number in range(300)))
+        async with client.once_per("/z/deep/in/the/tree", 60):
+            pass
+
+        search = JobSearch(limit=400)
+        while not search.is_over:
+            await search.step(client)
+        limited = JobSearch(limit=300)
+        while not limited.is_over:
+            await limited.step(client)
+
+    assert (search.found, search.is_complete) == (["/z/deep/in/the/tree"], True)
+    assert (limited.found, limited.is_complete) == (search.found, False)

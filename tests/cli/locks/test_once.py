@@ -1,0 +1,92 @@
+"""`coord once` with schedules, and its outcomes in `coord top` and `coord doctor`."""
+
+import json
+from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+import coord
+from tests.cli.commands import Shell
+
+pytestmark = [pytest.mark.ci, pytest.mark.e2e]
+
+
+@pytest.fixture
+def shell() -> Iterator[Shell]:
+    with coord.embedded() as server:
+        yield Shell(server.address)
+
+
+def list_job_findings(shell: Shell, *options: str) -> list[tuple[str, str]]:
+    findings = shell.ask("doctor", "--json", *options).document["findings"]
+    return [(finding["verdict"], finding["message"]) for finding in findings if finding["check"] in ("job", "jobs")]
+
+
+def test_failed_run_is_reported_until_it_is_repeated(shell: Shell) -> None:
+    tick = datetime.now(UTC).replace(second=0, microsecond=0) - timedelta(minutes=1)
+    local = tick + timedelta(hours=9)
+    once = ("once", "/job", "--cron", f"{local.minute} {local.hour} * * *", "--tz", "Asia/Tokyo")
+    script = ("--", "sh", "-c", 'echo "$COORD_SCHEDULED_AT"; exit "$CODE"')
+    assert list_job_findings(shell) == []
+
+    failed = shell.coord(*once, *script, CODE="7")
+    skipped = shell.coord(*once, *script, CODE="7")
+
+    assert (failed.code, failed.text, failed.stderr) == (7, local.isoformat().replace("+00", "+09") + "\n", "")
+    assert (skipped.code, skipped.text, skipped.stderr) == (0, "", "")
+    (row,) = [row for row in shell.ask("top", "--json").document["holdings"] if row["path"] == "/job"]
+    assert "exit code 7" in row["trouble"]["job_failed"]
+    assert "next in 23h" in row["summary"]
+    assert [verdict for verdict, _ in list_job_findings(shell)] == ["warn"]
+    assert (shell.ask("doctor").code, shell.ask("doctor", "--jobs").code) == (0, 1)
+
+    repeated = shell.coord("once", "/job", "--force", *script, CODE="0")
+
+    assert (repeated.code, repeated.text) == (0, failed.text)
+    assert [verdict for verdict, _ in list_job_findings(shell, "--jobs")] == ["ok"]
+
+
+def test_job_that_has_never_run_is_found_when_it_is_overdue(shell: Shell) -> None:
+    claim = {"last_run": "", "cron": "30 2 * * *", "tz": "UTC", "first_call_ms": 10**12, "period_start_ms": 0}
+    shell.ask("put", "--parents", "/shop/job", json.dumps(claim))
+    shell.ask("put", "/shop/job/clock", "once_per")
+
+    (row,) = [row for row in shell.ask("top", "--json").document["holdings"] if row["path"]]
+    ((verdict, message),) = list_job_findings(shell, "--jobs")
+
+    assert (row["path"], list(row["trouble"])) == ("/shop/job", ["job_overdue"])
+    assert (verdict, message.split()[:2]) == ("bad", ["/shop/job:", "overdue"])
+
+
+def test_call_far_from_a_tick_warns_without_a_terminal(shell: Shell) -> None:
+    ended = shell.coord("once", "/job", "--cron", f"0 {(datetime.now(UTC).hour + 12) % 24} * * *", "--", "echo", "ran")
+
+    assert (ended.code, ended.text) == (0, "")
+    assert "--tz" in ended.stderr
+
+
+def test_command_gets_sigterm_after_max_hold(shell: Shell) -> None:
+    script = "trap 'echo stopped; exit 0' TERM; sleep 1000 & wait"
+
+    ended = shell.coord("once", "/job", "--every", "1h", "--max-hold", "1", "--", "sh", "-c", script)
+
+    assert (ended.code, ended.text) == (75, "stopped\n")
+    assert "max" in ended.stderr
+    assert "max" in list_job_findings(shell)[0][1]
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        (),
+        ("--cron", ""),
+        ("--cron", "0 0 30 2 *"),
+        ("--cron", "* * * * *", "--tz", "Berlin"),
+        ("--cron", "* * * * *", "--every", "60"),
+        ("--every", "60", "--tz", "UTC"),
+    ],
+)
+def test_invalid_schedule_is_a_usage_error(shell: Shell, options: tuple[str, ...]) -> None:
+    assert shell.ask("once", "/job", *options, "--", "true").code == 2
+    assert shell.ask("get", "/job").code != 0
