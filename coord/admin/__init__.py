@@ -20,6 +20,7 @@ The public names are those in `__all__`. The modules are internal, and serve the
     policies           sets and clears the policies of subtrees
     quotas             the use of the quotas that a client may see
     queues             lists the items of a queue, and takes an item away from its holder
+    jobs               finds the periodic jobs, and reads their outcomes and next ticks
     proofs             verifies that the log was only appended to
     operators          operator rights without a password, on a server's machine
     server_status      the request for a server's status
