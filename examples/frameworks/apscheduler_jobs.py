@@ -2,7 +2,8 @@
 
     COORD_SERVERS=127.0.0.1:2181 python apscheduler_jobs.py
 
-The schedulers need no shared job store. Their clocks must differ by less than half the interval.
+A fixed schedule needs no APScheduler: call `once_per` with `wait=True` in a loop. Keep APScheduler if the application
+adds jobs at run time, or uses its executors and listeners. The schedulers need no shared job store.
 """
 
 import os
@@ -11,18 +12,17 @@ from apscheduler.schedulers.blocking import BlockingScheduler
 
 from coord_client.sync import Client, connect
 
-INTERVAL = float(os.environ.get("INTERVAL", "60"))  # seconds
+SECOND = os.environ.get("SECOND", "0")  # of each minute
 
 
 def send_digest(client: Client) -> None:
-    with client.once_per("/jobs/digest", INTERVAL) as run:
+    with client.once_per("/jobs/digest", f"{SECOND} * * * * *") as run:  # the scheduler's ticks, in the same zone
         if run:
-            client.create("/digests/digest-", sequence=True, make_parents=True)
+            client.create("/digests/digest-", run.scheduled_at.isoformat().encode(), sequence=True, make_parents=True)
 
 
 if __name__ == "__main__":
     with connect(name=f"scheduler {os.getpid()}") as client:
         scheduler = BlockingScheduler(timezone="UTC")
-        # With the same start date, all schedulers tick at the same time.
-        scheduler.add_job(send_digest, "interval", [client], seconds=INTERVAL, start_date="2020-01-01")
+        scheduler.add_job(send_digest, "cron", [client], second=SECOND)
         scheduler.start()

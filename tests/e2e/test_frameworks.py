@@ -201,17 +201,22 @@ def test_elected_celery_beat_sends_tasks(client: Client, broker: Path, monkeypat
         assert client.lock("/services/beat").holders() != []
 
 
-@pytest.mark.parametrize(
-    ("command", "results"),
-    [
-        ("apscheduler_jobs", "/digests"),
-        pytest.param("uvicorn --port 0 fastapi_periodic:app", "/cleanups", marks=pytest.mark.slow),
-    ],
-)
-def test_two_processes_run_one_job_per_period(
-    command: str, results: str, client: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    interval = 0.2
+def test_two_schedulers_run_each_tick_once(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("SECOND", "*")
+    client.ensure_path("/digests")
+
+    with running("apscheduler_jobs"), running("apscheduler_jobs") as until:
+        until(lambda: sum(each.lease_id != client.session_id for each in client.leases.list()) == 2)  # both compete
+        before = len(client.get_children("/digests"))
+        until(lambda: len(client.get_children("/digests")) >= before + 3)
+
+    ticks = [client.get(f"/digests/{name}").data for name in client.get_children("/digests")]
+    assert len(set(ticks)) == len(ticks)
+
+
+@pytest.mark.slow
+def test_two_processes_run_one_job_per_period(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    command, results, interval = "uvicorn --port 0 fastapi_periodic:app", "/cleanups", 0.2
     monkeypatch.setenv("INTERVAL", str(interval))
     client.ensure_path(results)
 
