@@ -119,6 +119,8 @@ def test_with_a_server(coord_server): ...
 async def test_in_the_simulator(coord_world):
     client = await coord_world.connect()
     await client.create("/a")
+    async with client.once_per("/job", "* * * * * *", tz="Asia/Tokyo", wait=True) as run:  # the zone is from tzdata
+        assert run.scheduled_at.isoformat().endswith("+09:00")
 """
 
 

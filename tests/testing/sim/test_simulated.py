@@ -5,6 +5,7 @@ import shlex
 import subprocess
 import sys
 from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -233,3 +234,22 @@ async def test_simulation_names_the_tested_versions_if_trio_lacks_a_private_name
         with pytest.raises(RuntimeError, match=scheduler.TESTED_TRIO):
             async with coord.simulated():
                 pass
+
+
+@pytest.mark.parametrize("days", [400, -400])
+@pytest.mark.coord_world(start=datetime(2030, 1, 1, tzinfo=UTC), time_limit=30)
+async def test_jump_of_the_clock_survives_failovers_and_ends_no_session(coord_world: SimulatedWorld, days: int) -> None:
+    client = await coord_world.connect()
+    expected = datetime(2030, 1, 1, tzinfo=UTC) + timedelta(days=days)
+    async with client.lock("/lock"):
+        coord_world.kill_leader()
+        await coord_world.jump_clock(timedelta(days=days))
+        coord_world.heal()
+        await trio.sleep(1)
+        coord_world.kill_leader()
+        stat = await client.put("/time", b"")
+
+    assert stat.mtime / 1000 == pytest.approx(expected.timestamp(), abs=30)
+    assert stat.mtime / 1000 == pytest.approx(coord_world.now.timestamp(), abs=1)
+    with pytest.raises(ValueError, match="time zone"):
+        await coord_world.jump_clock(expected.replace(tzinfo=None))
