@@ -93,6 +93,15 @@ SCENES: dict[str, dict[str, Scene]] = {
             serve_requests = leads.wait
             """),
     },
+    "coord/docs/guides/periodic-jobs.md": {
+        "while True": endless(
+            "writing the report for",
+            """
+            once_per = client.once_per
+            client.once_per = lambda path, _, **options: once_per(path, "* * * * * *", **options)
+            """,
+        ),
+    },
     "coord/docs/guides/frameworks.md": {
         "get_client": Scene(
             after="""

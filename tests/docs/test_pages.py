@@ -43,7 +43,7 @@ from tests.waiting import wait_until
 
 NEED_ONLY_THE_CLIENT = (
     *("connecting", "configuration", "elections", "workers", "queues", "partitions", "replicated-state"),
-    *("groups", "other-recipes", "frameworks", "from-kazoo-or-redis", "locks", "leases"),
+    *("groups", "other-recipes", "frameworks", "from-kazoo-or-redis", "locks", "leases", "periodic-jobs"),
 )
 """The guides whose examples run on asyncio without the server's package, and then on trio."""
 PAGES = {  # and the pages that say what to install for them

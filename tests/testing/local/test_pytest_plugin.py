@@ -48,7 +48,7 @@ def test_examples_of_the_guide_work_together(pytester: pytest.Pytester) -> None:
     examples = [example.text for example in examples_in(TESTING_GUIDE) if example.language == "python"]
     pytester.makepyfile("\n".join(examples))
 
-    run(pytester).assert_outcomes(passed=5)
+    run(pytester).assert_outcomes(passed=6)
 
 
 def test_fixture_of_the_guide_ends_cleanly_after_a_cluster_has_lost_its_quorum(pytester: pytest.Pytester) -> None:
