@@ -29,7 +29,7 @@ CALLS: dict[str, Callable[[Any], Awaitable[object]]] = {
     "ttl must be a number of seconds, not timedelta": lambda client: client.lock("/a").lease("b").renew(timedelta(1)),
     "owner must be str, not int": lambda client: client.lock("/a").lease(7),
     "timeout must be a number of seconds, not str": lambda client: client.lock("/a", timeout="5").__aenter__(),
-    "interval must be a number of seconds, not str": lambda client: client.once_per("/a", "5").__aenter__(),
+    "interval must be a number of seconds, not bytes": lambda client: client.once_per("/a", b"5").__aenter__(),
     "interval must be a number of seconds, not NoneType": lambda client: client.once_per("/a", None).__aenter__(),
     "margin must be a number of seconds, not NoneType": lambda client: client.lock("/a", margin=None).__aenter__(),
     "max_age must be a number of seconds, not str": lambda client: client.reads(max_age="5"),

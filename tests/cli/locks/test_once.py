@@ -66,13 +66,14 @@ def test_call_far_from_a_tick_warns_without_a_terminal(shell: Shell) -> None:
     assert "--tz" in ended.stderr
 
 
-def test_command_gets_sigterm_after_max_hold(shell: Shell) -> None:
-    script = "trap 'echo stopped; exit 0' TERM; sleep 1000 & wait"
+@pytest.mark.parametrize("reaction", ["exit 0", "sleep 1000"])
+def test_command_gets_sigterm_after_max_hold(shell: Shell, reaction: str) -> None:
+    script = f"trap 'echo stopped; {reaction}' TERM; sleep 1000 & wait"
 
     ended = shell.coord("once", "/job", "--every", "1h", "--max-hold", "1", "--", "sh", "-c", script)
 
     assert (ended.code, ended.text) == (75, "stopped\n")
-    assert "max" in ended.stderr
+    assert "--max-hold" in ended.stderr
     assert "max" in list_job_findings(shell)[0][1]
 
 

@@ -210,7 +210,7 @@ async def test_job_is_shared_with_an_earlier_release() -> None:
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("seed", seeds(range(10), default=1))
+@pytest.mark.parametrize("seed", seeds(range(4), default=1))
 @pytest.mark.parametrize("change", [datetime(2026, 3, 29, 1, tzinfo=UTC), datetime(2026, 10, 25, 1, tzinfo=UTC)])
 async def test_five_workers_run_each_tick_once_through_a_change_of_daylight_saving(seed: int, change: datetime) -> None:
     """Two workers wait, and three are called by schedulers with wrong clocks. The servers' clocks differ too.

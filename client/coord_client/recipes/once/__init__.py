@@ -66,11 +66,11 @@ from coord_client.recipes.holding import require_free_permit, require_max_hold
 from coord_client.recipes.once._cron import Cron
 from coord_client.recipes.once._periods import try_period, wait_for_period
 from coord_client.recipes.once._records import LOCK, Schedule
-from coord_client.recipes.once._run import Run
+from coord_client.recipes.once._run import Run, noting_end
 from coord_client.recipes.once._ticks import TickCall
 from coord_client.recipes.once._worker import JOB_ATTRIBUTE, Attempt, Win, Worker
 from coord_protocol.arguments import require_seconds, require_type
-from coord_protocol.errors import WaitTimeout
+from coord_protocol.errors import InvalidRecord, WaitTimeout
 from coord_protocol.paths import join, validate_path
 from coord_protocol.printable import printable_time
 
@@ -114,7 +114,7 @@ async def once_per(
         yield None
         return
     async with hold(run):
-        with run._noting_end(max_hold):
+        with noting_end(run, max_hold):
             yield run
 
 
@@ -134,17 +134,23 @@ async def repeat_now(
         if not await worker.contender.wait_until_granted(until=until):
             return None
         reading = await worker.read()
-        stored = reading.claim.schedule
-        ticks = cron or (Cron(stored.cron, stored.tz) if stored.cron else None)
+        ticks = cron or _parse_stored(path, reading.claim.schedule)
         now_ms = reading.now_ms
         scheduled_at = printable_time(now_ms) if ticks is None else ticks.to_datetime(ticks.find_latest(now_ms))
-        return Win(scheduled_at, reading.claim.last_run, now_ms, reading.read_at)
+        return Win(scheduled_at, reading.claim.last_run, now_ms, reading.read_at, await worker.read_outcome())
 
     run = await _begin_run(worker, attempt, MAX_INTERVAL, max_hold, grace_period)
     assert run is not None
     async with hold(run):
-        with run._noting_end(max_hold):
+        with noting_end(run, max_hold):
             yield run
+
+
+def _parse_stored(path: str, stored: Schedule) -> Cron | None:
+    try:
+        return Cron(stored.cron, stored.tz) if stored.cron else None
+    except ValueError as error:
+        raise InvalidRecord(path, f"its schedule cannot be used, so pass one: {error}") from None
 
 
 def _require_interval(path: str, interval: float, tz: str | None) -> None:

@@ -17,7 +17,7 @@ from coord_client.recipes.holding import Held
 from coord_client.recipes.once._records import OUTCOME, Outcome
 from coord_client.recipes.once._worker import Win, warn
 from coord_protocol.arguments import require_type
-from coord_protocol.errors import ApiError, InvalidRecord, NoNode
+from coord_protocol.errors import ApiError, InvalidRecord
 from coord_protocol.paths import join
 
 MAX_FAILURE_LENGTH: Final = 200  # characters; the tools show the reason in one line
@@ -51,17 +51,6 @@ class Run(Held):
         require_type("reason", reason, str)
         self._failure = self._failure or reason[:MAX_FAILURE_LENGTH] or "no reason given"
 
-    @contextmanager
-    def _noting_end(self, max_hold: float | None) -> Iterator[None]:
-        """Run the job inside the lock's block, for at most `max_hold` seconds, and note how it ends."""
-        try:
-            self._start_max_hold_timer(max_hold)
-            yield
-        except BaseException as error:
-            self._end(error)
-            raise
-        self._end(None)
-
     def _end(self, error: BaseException | None) -> None:
         """Note how the block has ended. The interruption of a thread does not arrive here as an error."""
         self._ended_at = anyio.current_time()
@@ -87,18 +76,17 @@ class Run(Held):
         """
         marks = [] if delete_as_lost is None else [loss_mark(znode)]
         try:
-            await self._client.transaction(*marks, Delete(znode), await self._build_outcome_write())
+            await self._client.transaction(*marks, Delete(znode), self._build_outcome_write())
         except TEMPORARY:
             raise
         except (ApiError, InvalidRecord) as error:
             await (delete_as_lost or self._client.delete)(znode)
             warn(self.path, "the outcome of the run was not recorded: %s", error)
 
-    async def _build_outcome_write(self) -> Create | Set:
+    def _build_outcome_write(self) -> Create | Set:
         path = join(self.path, OUTCOME)
-        try:
-            data, _ = await self._client.get(path)
-        except NoNode:
+        data = self._win.outcome_data
+        if data is None:
             return Create(path, self._build_outcome(Outcome()).encode())
 
         previous = Outcome.decode(data) if data else Outcome()
@@ -111,3 +99,15 @@ class Run(Held):
         ended_ms = self._win.now_ms + round((ended_at - self._win.read_at) * 1000)
         last_success_ms = previous.last_success_ms if self._failure else ended_ms
         return Outcome(self._failure, self.name, ended_ms, last_success_ms, self._win.last_run)
+
+
+@contextmanager
+def noting_end(run: Run, max_hold: float | None) -> Iterator[None]:
+    """Run the job inside the block of its lock, for at most `max_hold` seconds, and note how it ends."""
+    try:
+        run._start_max_hold_timer(max_hold)
+        yield
+    except BaseException as error:
+        run._end(error)
+        raise
+    run._end(None)

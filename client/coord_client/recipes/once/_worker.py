@@ -15,8 +15,8 @@ from coord_client._runtime.logs import log
 from coord_client._runtime.retry import retry_forever
 from coord_client.recipes._common.contender import EXCLUSIVE, OwnContender
 from coord_client.recipes._common.recovery import retry_until_there_is_room
-from coord_client.recipes.once._records import CLOCK, LOCK, Claim, Schedule, encode_clock
-from coord_protocol.errors import BadVersion, ClusterReset, NoNode, QuotaExceeded, SessionExpired
+from coord_client.recipes.once._records import CLOCK, LOCK, OUTCOME, Claim, Schedule, encode_clock
+from coord_protocol.errors import BadVersion, ClusterReset, NoAuth, NoNode, QuotaExceeded, SessionExpired
 from coord_protocol.locks import Mark
 from coord_protocol.paths import join
 from coord_protocol.records import Stat
@@ -60,6 +60,9 @@ class Win(NamedTuple):
     now_ms: int
     read_at: float
     """The event loop's time at `now_ms`."""
+    outcome_data: bytes | None
+    """Data of the znode `outcome`; None if it is missing or unreadable. With it, the release takes only one request,
+    which a client that closes directly afterwards has already sent."""
 
 
 Attempt = Callable[[float], Awaitable[Win | None]]
@@ -140,9 +143,18 @@ class Worker:
 
     async def claim(self, claim: Claim, reading: Reading, scheduled_at: datetime) -> Win | None:
         """Store a new claim while this worker holds the lock. Return None if that fails, or the worker is stopping."""
+        outcome_data = await self.read_outcome()
         if self.is_stopping or not await self.write(claim, reading, Check(self.contender.path)):
             return None
-        return Win(scheduled_at, claim.last_run, reading.now_ms, reading.read_at)
+        return Win(scheduled_at, claim.last_run, reading.now_ms, reading.read_at, outcome_data)
+
+    async def read_outcome(self) -> bytes | None:
+        """Return `Win.outcome_data`. No other worker writes that znode while this worker holds the lock."""
+        try:
+            data, _ = await self.client.get(join(self.path, OUTCOME))
+        except (NoNode, NoAuth):
+            return None
+        return data
 
     async def sleep_until(self, time: float) -> None:
         """Sleep until a time of the event loop, but at most until the cluster's time must be read again."""

@@ -28,7 +28,7 @@ REMEDIES: Final = {
     JobProblem.FAILED: "see the worker's log; `coord once {path} --force -- COMMAND` repeats the run",
     JobProblem.HANGS: "`coord top` shows the worker; --max-hold (in Python: max_hold) limits a run",
     JobProblem.OVERDUE: "check its workers and their schedule; if the job is retired, run `coord rm -r {path}`",
-    JobProblem.AHEAD: "check the servers' clocks; if they are right now, `coord set {path} ''` forgets that tick",
+    JobProblem.AHEAD: "check the servers' clocks; if they are right now, `coord put {path} ''` forgets that tick",
 }
 
 
