@@ -26,7 +26,7 @@ CREATED_BY_COORD: Final = {
     *("Client", "Watch", "ChangeStream", "Lease", "Leases", "Reads", "Stream"),
     *("Crdts", "CrdtCounter", "CrdtMaxRegister", "CrdtRegister", "CrdtSet"),
     *("ConfigCache", "Counter", "Election", "Lock", "Partitioner", "Queue"),
-    *("Grant", "Held", "Item", "Leadership"),
+    *("Grant", "Held", "Item", "Leadership", "Run"),
     *("Draft", "Replicated", "Snapshot"),
     *("Cluster", "EmbeddedServer", "SimulatedWorld"),
     *("ClusterHistory", "Partition", "ServerStatus"),
