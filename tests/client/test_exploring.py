@@ -65,6 +65,7 @@ def make_objects(client: sync.Client, scopes: ExitStack) -> Iterator[tuple[str, 
     yield "Held", enter(client.lock("/lock")), "/lock"
     yield "Election", client.election("/leader"), "/leader"
     yield "Leadership", enter(client.election("/leader")), "/leader"
+    yield "Run", enter(client.once_per("/job", 60)), "/job"
     yield "Stream", enter(client.election("/leader").watch_leader()), "/leader"
     yield "Stream", enter(client.states()), "1 unread"
     yield "Watch", client.exists_and_watch("/mode")[1], "/mode"
