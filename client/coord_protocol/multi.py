@@ -43,6 +43,7 @@ from coord_protocol.requests import (
     SetDataRequest,
     SetDataResponse,
 )
+from coord_protocol.timers import SetDueRequest
 
 _HEADER: Final = Struct(">i?i")
 _CODE: Final = Struct(">i")
@@ -65,6 +66,7 @@ _WRITES: Final[dict[int, tuple[OpCode, type[Record]]]] = {
         (OpCode.SETTLE, SettleRequest),
         (OpCode.CREATE_DELAYED, CreateDelayedRequest),
         (OpCode.CHECK_CHILDREN, CheckChildrenRequest),
+        (OpCode.SET_DUE, SetDueRequest),
     )
 }
 _READS: Final[dict[int, tuple[OpCode, type[Record]]]] = {
@@ -84,6 +86,7 @@ _RESULTS: Final[dict[int, type[Record] | None]] = {
     OpCode.ADD_WITH_TTL: AddResponse,
     OpCode.SETTLE: None,
     OpCode.CHECK_CHILDREN: None,
+    OpCode.SET_DUE: None,
     OpCode.GET_DATA: GetDataResponse,
     OpCode.GET_CHILDREN: GetChildrenResponse,
 }

@@ -6,7 +6,7 @@
     /jobs/dead/item-100-0000000003     a dead letter; /jobs/dead is a directory of items, like /jobs/items
 
 An item is *free* if it has no child other than `error`. A free item is *due* from its creation, or from the end of its
-delay. The servers store that time and the number of attempts with the item, and clients cannot write either. Due items
+delay. The servers store that time and the number of attempts with the item, and only an import sets the time. Due items
 are claimed by priority, and then in the order in which they became due, so a failed item goes behind the other due
 items of its priority.
 

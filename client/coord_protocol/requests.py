@@ -85,6 +85,9 @@ class OpCode(IntEnum):
     GET_TTL = 1046
     ADD_WITH_TTL = 1047
     GET_TTL2 = 1048
+    GET_ZNODE = 1050
+    READ_HISTORY2 = 1051
+    SET_DUE = 1052
     PUT_PROTECTED = 1055
 
 

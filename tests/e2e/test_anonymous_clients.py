@@ -34,7 +34,7 @@ KNOWN_PATHS: Final = ("", "/", "/closed", "/closed/guess", "/zookeeper/quota", "
 FOR_OPERATORS: Final = (
     *(OpCode.GET_DATA, OpCode.GET_CHILDREN, OpCode.CHILDREN_PAGE, OpCode.MULTI_READ),
     *(OpCode.STATUS, OpCode.LEASE_INFO, OpCode.LEASE_LIST, OpCode.READ_HISTORY, OpCode.READ_CHILDREN),
-    OpCode.FIRST_CONTENDER,
+    *(OpCode.FIRST_CONTENDER, OpCode.GET_ZNODE, OpCode.READ_HISTORY2),
 )
 """Requests that show secrets to an operator. They prove that the test's requests and its search can find one."""
 
@@ -139,7 +139,7 @@ async def test_no_reply_shows_a_stranger_what_acls_protect(tmp_path: Path, close
         control = {op.name: await run(replies_to, server, op, ids, b"super:test") for op in FOR_OPERATORS}
 
     # These system znodes are open, so a stranger could also find them by listing, one level at a time.
-    for request in "READ_CHANGES", "READ_HISTORY":
+    for request in "READ_CHANGES", "READ_HISTORY", "READ_HISTORY2":
         seen[request] = re.sub(rb"/zookeeper/(quota|policy)/closed/[\w/-]+", b"", seen[request])
     seen["READ_QUOTAS"] = seen["READ_QUOTAS"].replace(b"/closed/private-directory", b"")
     assert all(reply for request, reply in seen.items() if request != "hash"), "each request was answered"

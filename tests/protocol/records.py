@@ -81,6 +81,7 @@ from coord_protocol.requests import (
     SyncResponse,
     WhoAmIResponse,
 )
+from coord_protocol.timers import GetZnodeRequest, SetDueRequest
 
 REQUESTS: Final[dict[OpCode, type[Record]]] = {
     OpCode.CREATE: CreateRequest,
@@ -146,11 +147,14 @@ REQUESTS: Final[dict[OpCode, type[Record]]] = {
     OpCode.SETTLE: SettleRequest,
     OpCode.CREATE_DELAYED: CreateDelayedRequest,
     OpCode.CHECK_CHILDREN: CheckChildrenRequest,
+    OpCode.GET_ZNODE: GetZnodeRequest,
+    OpCode.READ_HISTORY2: ReadHistoryRequest,
+    OpCode.SET_DUE: SetDueRequest,
 }
 
 ONLY_IN_MULTI: Final = (
     *(OpCode.CHECK, OpCode.RAISE_SEQUENCE, OpCode.ENSURE_PATH),
-    *(OpCode.ADD, OpCode.ADD_WITH_TTL, OpCode.SETTLE, OpCode.CREATE_DELAYED, OpCode.CHECK_CHILDREN),
+    *(OpCode.ADD, OpCode.ADD_WITH_TTL, OpCode.SETTLE, OpCode.CREATE_DELAYED, OpCode.CHECK_CHILDREN, OpCode.SET_DUE),
 )
 """Operations that are not requests of their own."""
 

@@ -46,6 +46,7 @@ NEITHER_READ_NOR_ACQUIRING: Final = {
     OpCode.SETTLE,
     OpCode.SET_ACL,
     OpCode.SET_DATA,
+    OpCode.SET_DUE,
     OpCode.SET_WATCHES,
     OpCode.SET_WATCHES2,
     OpCode.SNAPSHOT,

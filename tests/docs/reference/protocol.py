@@ -9,13 +9,13 @@ from typing import Any, Final, get_args, get_origin
 
 from coord.core import status as statuses
 from coord.core.frontend.operations import OPERATIONS, Kind
-from coord_protocol import extensions, jute, leases, locks, multi, numbering, queues, requests
+from coord_protocol import extensions, jute, leases, locks, multi, numbering, queues, requests, timers
 from coord_protocol import records as values
 from coord_protocol.errors import Code, error_for
 from coord_protocol.requests import OpCode
 from tests.docs.reference.markdown import docstrings, link, paragraphs, prose, table
 
-MODULES: Final = (extensions, numbering, queues, locks, leases)
+MODULES: Final = (extensions, numbering, queues, locks, leases, timers)
 FIRST_EXTENSION: Final = 1000  # the lowest opcode of an extension, and minus the highest error code
 
 OF_ZOOKEEPER: Final = (
@@ -32,6 +32,7 @@ REPLIES: Final = {
     OpCode.LEASE_INFO: extensions.LeaseInfo,
     OpCode.READ_CHANGES: extensions.ChangesPage,
     OpCode.READ_HISTORY: extensions.HistoryPage,
+    OpCode.READ_HISTORY2: timers.HistoryPage2,
     OpCode.PROVE: extensions.LogProof,
     OpCode.FRESHNESS: extensions.Freshness,
     OpCode.CHILDREN_PAGE: extensions.ChildrenPage,

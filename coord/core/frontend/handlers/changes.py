@@ -26,7 +26,7 @@ from coord.core.frontend.request import BODY, Caller, RequestRefused
 from coord.core.limits import Limit
 from coord.core.state.cluster.gaps import is_skipped
 from coord.core.state.history.change_history import FileRead
-from coord.core.state.history.changes import HistorySegment, Position, RecordedChange
+from coord.core.state.history.changes import HistorySegment, Position, RecordedChange, TimedDeletion
 from coord.core.state.history.files import FileHead
 from coord.core.state.machine import Machine
 from coord.core.state.restore import restored_at
@@ -50,6 +50,7 @@ from coord_protocol.extensions import (
 )
 from coord_protocol.paths import is_valid_path, join, parent_of
 from coord_protocol.records import EventType
+from coord_protocol.timers import DeletedTimers, HistoryPage2, Timers
 
 MAX_PAGE_WORK: Final[Annotated[int, Limit(smallest=30)]] = 20_000
 """Work at which a page ends: a few milliseconds. A unit of work is one comparison of paths, or one ACL entry."""
@@ -329,8 +330,8 @@ class ChangesHandler:
 
     # Backwards
 
-    def read_history(self, caller: Caller, xid: int, frame: bytes) -> bytes | ReplySteps:
-        """Return the reply with the next page of past changes."""
+    def read_history(self, caller: Caller, xid: int, frame: bytes, *, with_timers: bool = False) -> bytes | ReplySteps:
+        """Return the reply with the next page of past changes. `with_timers`: the request is a readHistory2."""
         request = ReadHistoryRequest.decode(frame, BODY)
         numbers = request.before, request.skip, request.since_ms, request.until_ms
         if min(numbers) < 0 or not min(HistoryScope) <= request.scope <= max(HistoryScope):
@@ -338,12 +339,17 @@ class ChangesHandler:
         self._check_root(caller, request.path)
         before = min(Position(request.before, request.skip), Position(self._machine.applied_index))
         files = self._history.files_before(before) if before <= self._history.segments[0].start else ()
-        return self._reply(xid, request.path, files, partial(self._page_of_history, caller, request, before))
+
+        def fill(segments: Iterable[HistorySegment]) -> bytes:
+            reply = self._page_of_history(caller, request, before, segments)
+            return reply.encode() if with_timers else reply.page.encode()
+
+        return self._reply(xid, request.path, files, fill)
 
     def _page_of_history(
         self, caller: Caller, request: ReadHistoryRequest, before: Position, segments: Iterable[HistorySegment]
-    ) -> bytes:
-        """Encode one page of the changes before `before`, newest first."""
+    ) -> HistoryPage2:
+        """Return one page of the changes before `before`, newest first."""
         start = self._history.start
         start_ms = self._history.start_ms
         selection = _Selection(self._machine, caller, request.path, HistoryScope(request.scope))
@@ -358,7 +364,8 @@ class ChangesHandler:
             is_filtered=False,
         )
 
-        reached = _add_history(page, selection, caller, request, segments)
+        reply = HistoryPage2(page, deleted=[])
+        reached = _add_history(reply, selection, caller, request, segments)
         if reached is not None and reached > Position(request.since_zxid):
             page.before, page.skip = reached
             if reached > start:
@@ -367,7 +374,7 @@ class ChangesHandler:
                 # The request goes back further than this member's history.
                 page.has_more = self._history.is_being_copied
                 page.has_gap = not page.has_more
-        return page.encode()
+        return reply
 
 
 def _add_changes(
@@ -415,18 +422,19 @@ def _add_changes(
 
 
 def _add_history(
-    page: HistoryPage,
+    reply: HistoryPage2,
     selection: _Selection,
     caller: Caller,
     request: ReadHistoryRequest,
     segments: Iterable[HistorySegment],
 ) -> Position | None:
-    """Add the changes before the page's position to `page`, newest first.
+    """Add the changes before the page's position to `reply`, newest first.
 
     Return the position where the search has stopped, and where a next page would continue. Return None if the search
     has reached the request's `since_ms`, so that no next page is needed.
     """
     # `position` moves backwards, one segment at a time, from `page_start` towards `oldest_requested`.
+    page = reply.page
     page_start = Position(page.before, page.skip)
     oldest_requested = Position(request.since_zxid)
     period = _Period.of(request)
@@ -452,6 +460,8 @@ def _add_history(
             if is_too_new or (request.only_ephemeral and change.owner is None):
                 continue
             if selection.may_see(change):
+                if isinstance(change, TimedDeletion):
+                    reply.deleted.append(DeletedTimers(len(page.changes), Timers(change.ttl_ms, change.due_ms)))
                 page.changes.append(_build_record(change, selection, caller, request.max_data_bytes))
             else:
                 page.is_filtered = True

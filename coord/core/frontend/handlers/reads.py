@@ -28,6 +28,7 @@ from coord.core.frontend.subtrees.view import TreeView, View
 from coord.core.limits import Limit
 from coord.core.state.history.changes import Position
 from coord.core.state.machine import Machine
+from coord.core.state.queues.due_times import find_due_time
 from coord.core.state.znodes.acl import ADMIN, OPEN, READ, count_acl_memory, permits, shown_to
 from coord.core.state.znodes.watches import Watches
 from coord.core.state.znodes.znode import Znode
@@ -69,6 +70,7 @@ from coord_protocol.requests import (
     WatcherType,
     WhoAmIResponse,
 )
+from coord_protocol.timers import GetZnodeRequest, GetZnodeResponse, Timers
 
 _unpack_size = Struct(">I").unpack_from
 
@@ -135,6 +137,7 @@ class ReadHandler:
             OpCode.LIST_ITEMS: self._list_items,
             OpCode.GET_TTL: self._get_ttl,
             OpCode.GET_TTL2: partial(self._get_ttl, remaining_ms=Znode.remaining_ttl_ms),
+            OpCode.GET_ZNODE: self._get_znode,
             OpCode.GET_ACL: self._get_acl,
             OpCode.GET_ALL_CHILDREN_NUMBER: self._get_all_children_number,
             OpCode.READ_QUOTAS: partial(read_quotas, machine),
@@ -146,6 +149,7 @@ class ReadHandler:
             OpCode.CHECK_WATCHES: self._check_watches,
             OpCode.READ_CHANGES: changes.read_changes,
             OpCode.READ_HISTORY: changes.read_history,
+            OpCode.READ_HISTORY2: partial(changes.read_history, with_timers=True),
             OpCode.LEASE_INFO: self._lease_info,
             OpCode.LEASE_LIST: self._lease_list,
         }
@@ -314,6 +318,16 @@ class ReadHandler:
             return self._error(xid, found)
         data = None if request.omits_data else found.data
         return self._ok(xid, GetTTLResponse(found.ttl_ms, remaining_ms(found, self._machine.clock_ms), data))
+
+    def _get_znode(self, caller: Caller, xid: int, frame: bytes) -> bytes:
+        request = GetZnodeRequest.decode(frame, BODY)
+        found = self._look_up(caller, request.path, READ)
+        if isinstance(found, Code):
+            return self._error(xid, found)
+        acl = () if request.omits_acl else shown_to(found.acl, caller.identities)
+        machine = self._machine
+        timers = Timers(found.ttl_ms, find_due_time(found, machine.clock_ms, machine.time_ms, machine.jump_zxid))
+        return self._ok(xid, GetZnodeResponse(found.data, found.stat(), acl, timers))
 
     def _get_acl(self, caller: Caller, xid: int, frame: bytes) -> bytes:
         found = self._look_up(caller, GetACLRequest.decode(frame, BODY).path, READ | ADMIN)

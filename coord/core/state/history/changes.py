@@ -122,6 +122,16 @@ class RecordedChange(msgspec.Struct, array_like=True, gc=False, tag_field="row",
         return ZnodeVersion(value, stat._replace(data_length=data) if isinstance(data, int) else stat)
 
 
+class TimedDeletion(RecordedChange, tag=2):
+    """A deletion with the znode's timers (`coord_protocol.timers.Timers`).
+
+    Below `TIMERS_LEVEL`, a deletion is a plain `RecordedChange`, because an earlier release may have to read it.
+    """
+
+    ttl_ms: int
+    due_ms: int
+
+
 class RepeatedWrite(msgspec.Struct, array_like=True, gc=False, tag_field="row", tag=1):
     """A write of data that follows another write of the same znode in the same segment, without other changes to that
     znode in between. With 100 bytes of data, it takes half the time and space of a `RecordedChange` (measured)."""
@@ -142,7 +152,7 @@ class RepeatedWrite(msgspec.Struct, array_like=True, gc=False, tag_field="row", 
     """Always None: the row at `previous` has the values that this write has replaced."""
 
 
-Row = RecordedChange | RepeatedWrite
+Row = RecordedChange | TimedDeletion | RepeatedWrite
 
 
 @dataclass(slots=True)

@@ -2,9 +2,11 @@
 
 from typing import Final
 
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
-from coord.core.state.history.changes import Access, RecordedChange
+from coord.core.state.history.changes import Access, RecordedChange, TimedDeletion
+from coord.core.state.log.feature_levels import TIMERS_LEVEL, FeatureLevels
+from coord.core.state.queues.due_times import find_due_time
 from coord.core.state.sessions.leases import EndReason, Lease, Leases, Session
 from coord.core.state.znodes.acl import OPEN
 from coord.core.state.znodes.tree import Tree
@@ -31,11 +33,14 @@ _REASONS: Final = {
 class Recorder:
     """Makes a `RecordedChange` directly after each change of the tree. `author` is None if no client has made it."""
 
-    def __init__(self, tree: Tree, leases: Leases) -> None:
+    def __init__(self, tree: Tree, leases: Leases, feature_levels: FeatureLevels) -> None:
         self._tree = tree
         self._leases = leases
+        self._feature_levels = feature_levels
         self.time_ms = 0
         """The cluster's time in the current entry batch."""
+        self.jump_zxid = 0
+        """Last zxid before the latest jump of that time."""
 
     def written(self, path: str, zxid: int, znode: Znode, old: Znode | None, author: Session | None) -> RecordedChange:
         """Describe a write of data, or a creation if `old` is None."""
@@ -75,14 +80,21 @@ class Recorder:
     def deleted(self, path: str, zxid: int, old: Znode, author: Session) -> RecordedChange:
         """Describe a client's delete."""
         reason = DeletionReason.RELEASED if old.owner == author.id else DeletionReason.DELETED
-        return replace(self.written(path, zxid, old, None, author), type=EventType.DELETED, reason=reason)
+        return self._as_deletion(self.written(path, zxid, old, None, author), old, reason)
 
     def ended(
         self, path: str, zxid: int, old: Znode, author: Session | None, owner: Lease | None, how: EndReason
     ) -> RecordedChange:
         """Describe the deletion of a znode whose `owner` has ended, or which has expired by itself."""
         change = self.written(path, zxid, replace(old, owner=0), None, author)  # the owner has left the table
-        change.type = EventType.DELETED
-        change.reason = _REASONS[how]
         change.owner = None if owner is None else owner.describe()
-        return change
+        return self._as_deletion(change, old, _REASONS[how])
+
+    def _as_deletion(self, change: RecordedChange, old: Znode, reason: DeletionReason) -> RecordedChange:
+        change.type = EventType.DELETED
+        change.reason = reason
+        if self._feature_levels.active < TIMERS_LEVEL:
+            return change
+        due_ms = find_due_time(old, self._tree.clock_ms, self.time_ms, self.jump_zxid)
+        fields = (*astuple(change), old.ttl_ms, due_ms)
+        return TimedDeletion(*fields)

@@ -8,11 +8,11 @@ an item has at most two children, and a move replaces an item by its copy.
 
 from typing import Final
 
-from coord.core.state.log.command_bodies import Claim, CreateDelayed, Settle, requested_acl
+from coord.core.state.log.command_bodies import Claim, CreateDelayed, SetDue, Settle, requested_acl
 from coord.core.state.log.commands import SEQUENTIAL
 from coord.core.state.outcomes import Claimed, Created
 from coord.core.state.sessions.leases import NEVER_MS
-from coord.core.state.znodes.acl import CREATE, DELETE, READ, Acl, permits
+from coord.core.state.znodes.acl import CREATE, DELETE, READ, WRITE, Acl, permits
 from coord.core.state.znodes.applications import session_may_write
 from coord.core.state.znodes.quotas import OVERHEAD_BYTES_PER_ZNODE
 from coord.core.state.znodes.sizes import count_overhead
@@ -37,6 +37,7 @@ from coord_protocol.queues import (
     item_prefix,
     retry_delay_ms,
 )
+from coord_protocol.requests import MAX_ZNODE_TTL_MS
 
 _LONGEST_CLAIM_SUFFIX: Final = f"/{item_prefix(0)}{0:010}/{CLAIM_PREFIX}{2**63}"
 """The longest path of a claim below its directory. A directory without room for this suffix is refused, because its
@@ -204,9 +205,34 @@ def create_delayed(transaction: Transaction, request: CreateDelayed) -> Created 
         return item
     if not is_item_name(split(item.path)[1]):
         return Code.BAD_ARGUMENTS
-    due_ms = _due_after(transaction.tree, request.delay_ms)
-    transaction.set_queue_fields(item.path, attempts=0, due_ms=due_ms, availability=Availability.OPEN.value)
+    transaction.set_delay(item.path, _due_after(transaction.tree, request.delay_ms))
     return item
+
+
+def set_due(transaction: Transaction, request: SetDue) -> Code | None:
+    """Delay a free item until a time: see `SetDueRequest`."""
+    tree = transaction.tree
+    path = request.path
+    tree.indexes.note_access(path)
+    item = tree.znodes.get(path)
+    if item is None:
+        return Code.NO_NODE
+    if item.czxid != transaction.zxid and not _may(transaction, WRITE, item):
+        return Code.NO_AUTH
+
+    directory, name = split(path)
+    delay_ms = max(0, request.due_ms - transaction.time_ms)
+    if not is_item_name(name) or item.owner or delay_ms > MAX_ZNODE_TTL_MS:
+        return Code.BAD_ARGUMENTS
+    if refusal := _directory_refusal(tree, directory):
+        return refusal
+    if path in tree.indexes.queues.directories[directory].held:
+        return Code.NOT_EMPTY
+
+    # An item that is due, and stays due, keeps its place in the queue.
+    due_ms = _due_after(tree, delay_ms) if delay_ms else min(item.due_ms, tree.clock_ms)
+    transaction.set_delay(path, due_ms)
+    return None
 
 
 def _due_after(tree: Tree, delay_ms: int) -> int:

@@ -15,6 +15,7 @@ from coord.core.state.history.change_history import ChangeHistory
 from coord.core.state.history.changes import RecordedChange
 from coord.core.state.history.recorder import Recorder
 from coord.core.state.log.commands import TTL_MODES
+from coord.core.state.log.feature_levels import TIMERS_LEVEL
 from coord.core.state.outcomes import MAX_EVENTS_PER_STEP, STEP, Created, Outcome
 from coord.core.state.sessions.leases import Lease, Leases, Session
 from coord.core.state.znodes import system, znode_operations
@@ -46,15 +47,18 @@ class Transaction:
         recorder: Recorder,
         session: Session,
         zxid: int,
+        level: int,
     ) -> None:
         self.tree = tree
         self.leases = leases
         self.session = session
         self.zxid = zxid
+        self.level = level
+        """The active feature level."""
         self._watches = watches
         self._history = history
         self._recorder = recorder
-        self._time_ms = recorder.time_ms
+        self.time_ms = recorder.time_ms
 
         self._added_bytes = 0
         self._checked_children = 0
@@ -108,7 +112,7 @@ class Transaction:
                 self.add(missing, b"", tree.znodes[parent_of(missing)].acl, expiry=AUTOMATIC_EXPIRY)
         parent = tree.znodes.get(parent_path)
         outcome = znode_operations.create(
-            tree, self.leases, session, path, data, acl, mode, ttl_ms, self.zxid, self._time_ms, lease
+            tree, self.leases, session, path, data, acl, mode, ttl_ms, self.zxid, self.time_ms, lease
         )
         if isinstance(outcome, Created):
             assert parent is not None, "a created znode has a parent"
@@ -133,7 +137,7 @@ class Transaction:
         tree = self.tree
         zxid = self.zxid
         old = tree.znodes.get(path)
-        outcome = znode_operations.set_data(tree, self.leases, self.session, path, data, version, zxid, self._time_ms)
+        outcome = znode_operations.set_data(tree, self.leases, self.session, path, data, version, zxid, self.time_ms)
         if not isinstance(outcome, Znode):
             return outcome
         assert old is not None, "a znode existed before its set_data"
@@ -189,7 +193,7 @@ class Transaction:
         assert path not in tree.znodes, "a znode is created once"
         owner = self.session.id if is_ephemeral else 0
         parent = tree.znodes[parent_path]
-        znode = Znode.new(data, acl, self.zxid, self._time_ms, owner, expiry)
+        znode = Znode.new(data, acl, self.zxid, self.time_ms, owner, expiry)
         tree.indexes.note_access(path)
         if is_ephemeral:
             self.leases.add_znode(self.session, path)
@@ -222,6 +226,15 @@ class Transaction:
         znode."""
         old = self.tree.znodes[path]
         self.tree.replace_queue_fields(path, replace(old, attempts=attempts, due_ms=due_ms, availability=availability))
+        self._on_revert.append((self.tree.replace_queue_fields, (path, old)))
+
+    def set_delay(self, path: str, due_ms: int) -> None:
+        """Set an item's `due_ms`, and note the lease clock if its data was written just now (see `due_times`)."""
+        old = self.tree.znodes[path]
+        item = replace(old, due_ms=due_ms)
+        if self.level >= TIMERS_LEVEL and not old.expiry:
+            item = replace(item, renewed_ms=self.tree.clock_ms if old.mtime_ms == self.time_ms else 0)
+        self.tree.replace_queue_fields(path, item)
         self._on_revert.append((self.tree.replace_queue_fields, (path, old)))
 
     def _find_creation_number(self, path: str, znode: Znode | None) -> int:

@@ -199,7 +199,7 @@ class Tree:
         self.indexes.track(path, znode)
 
     def replace_queue_fields(self, path: str, znode: Znode) -> None:
-        """Replace an item or a claim by a znode that differs only in `attempts`, `due_ms` and `availability`."""
+        """Replace an item or a claim by a znode that differs only in the fields of queues, such as `due_ms`."""
         self.znodes[path] = znode
         self.indexes.queues.update(self.znodes, path)
 

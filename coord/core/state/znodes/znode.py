@@ -126,8 +126,8 @@ class Znode(msgspec.Struct, frozen=True, gc=False):
     """Number of children when this `Znode` value was made. `children` may have changed since."""
 
     renewed_ms: int = 0
-    """Lease clock (`Machine.clock_ms`) at the creation or the latest set_data of a znode with a TTL; unused for other
-    znodes. TTLs do not use `mtime_ms`, because the wall clock may jump."""
+    """Lease clock (`Machine.clock_ms`) at the creation or the latest set_data of a znode with a TTL, or of an item that
+    got a delay at that time; otherwise 0. TTLs do not use `mtime_ms`, because the wall clock may jump."""
 
     due_ms: int = 0
     """For an item of a queue: the lease clock from which the item may be claimed. It is not part of the Stat."""
