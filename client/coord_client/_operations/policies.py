@@ -3,6 +3,7 @@
 A policy is a znode outside every chroot, so these functions take paths on the server.
 """
 
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from coord_client._operations.base_client import BaseClient
@@ -29,12 +30,27 @@ async def get_policy(session: Session, server_path: str, *, inherited: bool) -> 
         stored = await read_policy(session, server_path)
         return stored.policy
 
-    # Walk from the top down. The innermost policy applies, but a CRDT or chain policy covers its whole subtree.
-    innermost = None
+    return find_applied_policy(await read_policies_above(session, server_path), server_path)
+
+
+async def read_policies_above(session: Session, server_path: str) -> dict[str, Policy]:
+    """Return the policies of `server_path` and of its ancestors, by their subtrees."""
+    policies = {}
     for subtree in subtrees_containing(server_path):
         policy, version = await read_policy(session, subtree)
         if version is None:
             break  # a policy znode that does not exist has no descendants
+        if policy is not None:
+            policies[subtree] = policy
+    return policies
+
+
+def find_applied_policy(policies: Mapping[str, Policy], server_path: str) -> Policy | None:
+    """Return the policy that applies at `server_path`. `policies` has the policies by their subtrees."""
+    # Walk from the top down. The innermost policy applies, but a CRDT or chain policy covers its whole subtree.
+    innermost = None
+    for subtree in subtrees_containing(server_path):
+        policy = policies.get(subtree)
         if policy is None:
             continue
         if policy.type is not None or policy.is_chain:
