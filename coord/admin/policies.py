@@ -23,7 +23,7 @@ from coord.admin.server_status import read_status
 from coord_client import Client
 from coord_client._grants.blocks import outside_of_blocks
 from coord_client._operations.pages import ChildPages
-from coord_client._operations.policies import read_crdt_type, read_policy, require_policies
+from coord_client._operations.policies import read_crdt_type, read_policies_above, read_policy, require_policies
 from coord_client._runtime.timeouts import REPLY_TIMEOUT, timeout_to_seconds
 from coord_client._session.lifetime import pin_session
 from coord_client._session.request import Request
@@ -74,6 +74,14 @@ async def find_crdt_subtrees(client: Client, path: str) -> dict[str, DataType]:
         with suppress(NoAuth):
             policies = await _read_policies_below(session, server_path)
     return {session.chroot.to_client(root): policy.type for root, policy in policies.items() if policy.type is not None}
+
+
+async def read_related_policies(session: Session, server_path: str) -> dict[str, Policy]:
+    """Return the policies above, at and below `server_path`, by their subtrees. Raises `NoAuth`."""
+    policies = await read_policies_above(session, server_path)
+    if server_path in subtrees_containing(server_path):  # a very long path cannot have a policy
+        policies |= await _read_policies_below(session, server_path)
+    return policies
 
 
 async def set_policy(

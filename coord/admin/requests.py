@@ -13,7 +13,7 @@ from coord_client._session.session import Session
 from coord_protocol.errors import Code, NoNode, error_for
 from coord_protocol.extensions import quota_error
 from coord_protocol.multi import Operation, decode_multi_response, encode_multi_request, failure_size, find_failure
-from coord_protocol.requests import OpCode, SetDataRequest
+from coord_protocol.requests import Create2Response, CreateResponse, OpCode, SetDataRequest
 
 
 async def call_extension(session: Session, opcode: OpCode, body: bytes, *, is_repeatable: bool = True) -> bytes:
@@ -25,12 +25,15 @@ async def call_extension(session: Session, opcode: OpCode, body: bytes, *, is_re
     return answer.frame[ANSWER_OFFSET:]
 
 
-async def commit_operations(client: Client, operations: Sequence[Operation], paths: Sequence[str]) -> None:
-    """Apply all operations or none. `paths` has the path that an error names for each operation."""
+async def commit_operations(client: Client, operations: Sequence[Operation], paths: Sequence[str]) -> list[str]:
+    """Apply all operations or none, and return the paths of the created znodes.
+
+    `paths` has the path that an error names for each operation.
+    """
     request = _build_request(operations)
     answer = await client.session.call(request)
     if request.opcode != OpCode.MULTI:
-        return
+        return []
 
     # A failed multi raises nothing by itself: its error is in the results of the operations.
     results = decode_multi_response(answer.frame, ANSWER_OFFSET)
@@ -40,6 +43,8 @@ async def commit_operations(client: Client, operations: Sequence[Operation], pat
             details_offset = ANSWER_OFFSET + failure_size(len(operations))
             raise quota_error(answer.frame, details_offset, paths[index])
         raise error_for(code, paths[index])
+    created = [result for _, result in results if isinstance(result, CreateResponse | Create2Response)]
+    return [client.session.chroot.to_client(result.path) for result in created]
 
 
 def request_size(operations: Sequence[Operation]) -> int:

@@ -238,7 +238,7 @@ async def queueing(life: Life) -> None:
 
 
 async def unfinished_items(life: Life) -> None:
-    """A held item returns, a dead letter keeps its error, and a delay lasts. An export drops attempts and delays."""
+    """A held item returns, a dead letter keeps its error, and a delay lasts. An export drops the attempts."""
     queue = life.client.queue(life.path)
     is_exported = life.event.cause is Operator.export_and_load
 
@@ -270,10 +270,9 @@ async def unfinished_items(life: Life) -> None:
 
     later = life.other.queue(life.path)
     if life.event.kept:
-        due = [(b"held", 1, None), (b"delayed", 1, None)] if is_exported else [(b"held", 2, None)]
-        assert await take_all(later) == due
+        assert await take_all(later) == [(b"held", 1 if is_exported else 2, None)]
         assert await take_all(later.dead_letters) == [(b"dead", 1 if is_exported else 2, "KeyError: 'bug'")]
-    assert await later.size() == (1 if life.event.kept and not is_exported else 0)
+    assert await later.size() == (1 if life.event.kept else 0)
 
 
 async def holding(make: Callable[[Client, str], Lockable[Any]], life: Life) -> None:

@@ -10,12 +10,12 @@ from typing import Final, NamedTuple
 import anyio
 
 from coord.admin.history.results import EPOCH, MILLISECOND, Gap, Moment, PastChange, PastZnode, from_epoch_ms
+from coord.admin.history.timers import TimerTable, call_if_known
 from coord.admin.server_status import read_status
 from coord_client import Client
 from coord_client._operations.changes import EMPTY_PAGE_PAUSE
 from coord_client._session.chroot import Chroot
 from coord_client._session.request import ANSWER_OFFSET, Request
-from coord_client._session.session import Session
 from coord_protocol.arguments import wrong_type
 from coord_protocol.errors import ExtensionUnavailable
 from coord_protocol.extensions import (
@@ -28,6 +28,7 @@ from coord_protocol.extensions import (
 )
 from coord_protocol.records import EventType
 from coord_protocol.requests import OpCode
+from coord_protocol.timers import HistoryPage2
 
 ALL_DATA: Final = -1
 
@@ -88,9 +89,13 @@ class Coverage(NamedTuple):
 class HistoryReader:
     """Reads the history for one client."""
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: Client, *, chroot: Chroot | None = None, timers: TimerTable | None = None) -> None:
+        """`chroot` replaces the client's chroot in the paths of `read`. `timers` collects the timers of the znodes
+        that are read, as far as the server knows them."""
         self.client = client
+        self.timers = timers
         self._session = client.session
+        self._chroot = chroot or client.session.chroot
 
     async def read_current_zxid(self, path: str) -> int:
         """Return a zxid that covers all acknowledged writes, or without a quorum the server's last zxid."""
@@ -187,9 +192,8 @@ class HistoryReader:
         limit: float = inf,
     ) -> Coverage:
         """Pass the changes after `since` up to the zxid `newest` to `take`, the newest first, and at most `limit`."""
-        session = self._session
         path, scope, only_ephemeral, max_data_bytes = selection
-        server_path = session.chroot.to_server(path)
+        server_path = self._chroot.to_server(path)
         since = since or Bound()
         if newest <= since.zxid:
             return Coverage(since.gap)
@@ -207,11 +211,11 @@ class HistoryReader:
         )
         is_filtered = False
         while True:
-            page = await _read_page(record, session)
+            page = await self._read_page(record)
             is_filtered |= page.is_filtered
             count = int(min(limit, len(page.changes)))
             for change in page.changes[:count]:
-                take(_convert_change(change, session.chroot))
+                take(_convert_change(change, self._chroot))
             limit -= len(page.changes)
 
             if limit <= 0:  # the caller wants no older changes, so a gap among them does not matter
@@ -227,11 +231,19 @@ class HistoryReader:
             record.before = page.before
             record.skip = page.skip
 
+    async def _read_page(self, record: ReadHistoryRequest) -> HistoryPage:
+        if self.timers is not None:
+            request = Request(OpCode.READ_HISTORY2, record.encode(), record.path, is_repeatable=True)
+            if body := await call_if_known(self._session, request):
+                reply = HistoryPage2.decode(body)
+                for deleted in reply.deleted:
+                    change = reply.page.changes[deleted.index]
+                    self.timers[self._chroot.to_client(change.path), change.old_znode[0].stat.czxid] = deleted.timers
+                return reply.page
 
-async def _read_page(record: ReadHistoryRequest, session: Session) -> HistoryPage:
-    request = Request(OpCode.READ_HISTORY, record.encode(), record.path, is_repeatable=True)
-    answer = await session.call_extension(request)
-    return HistoryPage.decode(answer.frame, ANSWER_OFFSET)
+        request = Request(OpCode.READ_HISTORY, record.encode(), record.path, is_repeatable=True)
+        answer = await self._session.call_extension(request)
+        return HistoryPage.decode(answer.frame, ANSWER_OFFSET)
 
 
 def _convert_change(record: HistoryRecord, chroot: Chroot) -> PastChange:

@@ -132,7 +132,9 @@ async def read_znodes(
     with client.session.lineage.pinned(path):
         # Scan the present, and undo the changes since the moment.
         follows = all_paths if recursive else None
-        znodes = await scan(client, path, follows=follows, with_acls=with_acls, on_step=after_step)
+        znodes = await scan(
+            client, path, follows=follows, with_acls=with_acls, on_step=after_step, timers=reader.timers
+        )
         as_scanned = {} if recursive else dict(znodes)
         await rewind.run(_Undo(znodes).undo)
 

@@ -1,6 +1,6 @@
 """Import znodes into CRDT subtrees. These have no transactions, and a write may be a delta instead of the value."""
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 
 from coord.cli.common.exit_codes import ExitCode, Failure
@@ -16,30 +16,39 @@ from coord_protocol.policies import DataType, subtrees_containing
 
 
 def add_crdt_writes(
-    changes: Iterable[Difference], desired: Mapping[str, Content], types: Mapping[str, DataType]
+    changes: Iterable[Difference],
+    desired: Mapping[str, Content],
+    types: Mapping[str, DataType],
+    new_roots: Collection[str],
 ) -> Iterator[Difference]:
     """Yield the changes, and set `crdt_write` in those of CRDT znodes. `types` has the roots of the CRDT subtrees.
 
-    Raises `Failure` if no write gives a CRDT znode the file's value.
+    `new_roots` are the roots whose policies the import sets. Raises `Failure` if no write gives a CRDT znode the
+    file's value.
     """
     for change in changes:
-        type_ = _find_type(change.path, types)
+        type_ = find_type(change.path, types)
         if type_ is None:
             yield change
             continue
         try:
             write = _build_write(change, type_)
-            _check_acl(change, desired)
         except Unsupported as error:
             remedy = "correct the file, or run `coord policy clear` for the subtree"
             raise Failure(f"{change.path}: {error}; {remedy}", ExitCode.NO) from None
-        if write is not None or change.new_acl:
+
+        if change.path in new_roots and change.old is None and change.new is not None:
+            # The transaction creates the root without data, as the policy requires.
+            empty = Content(b"", change.new.acl)
+            yield Difference(change.path, None, empty, crdt_write=write if change.new_data else None)
+        elif write is not None or change.new_acl:
+            _check_acl(change, desired)
             yield change._replace(new_create_count=None, is_crdt=True, crdt_write=write)
 
 
-def _find_type(path: str, types: Mapping[str, DataType]) -> DataType | None:
+def find_type(path: str, types: Mapping[str, DataType]) -> DataType | None:
     """Return the type of the CRDT subtree that contains `path`, or None if it is not in a CRDT subtree."""
-    for root in subtrees_containing(path):
+    for root in subtrees_containing(path) if types else ():
         if root in types:
             return types[root]
     return None
@@ -49,6 +58,8 @@ def _build_write(change: Difference, type_: DataType) -> bytes | None:
     """Return the data of the create or setData that gives a znode its new value; None if it has that value."""
     if change.new is None:
         raise Unsupported("a CRDT znode cannot be deleted")
+    if change.new.ttl_ms or change.new.due_ms:
+        raise Unsupported("a CRDT znode has no TTL and no delay")
     old = change.old_data
     new = change.new_data
 

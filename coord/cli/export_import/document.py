@@ -2,18 +2,22 @@
 
     {
       "path": "/app",
+      "policies": {
+        "/flags": "reads=linearizable"
+      },
       "znodes": {
         "/": {"data": ""},
-        "/jobs": {"data": null, "next_sequence": 8},
-        "/jobs/job-0000000007": {"data": "mail"},
+        "/alive": {"data": "ok", "ttl": 60},
+        "/items": {"data": null, "next_sequence": 8},
+        "/items/item-100-0000000007": {"data": "mail", "due": "2027-02-01T09:00:00.000Z"},
         "/logo": {"data": "/w==", "encoding": "base64"},
         "/password": {"data": "secret", "acl": ["digest:ann:HASH:cdrwa"]}
       }
     }
 
-The paths of the znodes are relative to `path`. The file has one line for each znode, in a fixed order. It has no times,
-and only the sequence numbers that queues need (`sequences`), so two exports differ only in the lines of the znodes that
-differ.
+The paths of the znodes and of the policies are relative to `path`. A policy needs no znode. The file has one line for
+each znode, in a fixed order. It has no times except the ends of delays, and only the sequence numbers that queues need
+(`sequences`), so two exports differ only in the lines of the znodes that differ.
 
 The export of a whole chroot also has `"is_chroot": true`, because its path "/" is not the root of the cluster.
 """
@@ -23,14 +27,17 @@ import json
 from collections import Counter
 from collections.abc import Mapping
 from contextlib import suppress
+from datetime import datetime
 from typing import Annotated, Any, Literal, NamedTuple
 
 import msgspec
 
-from coord.cli.common.znode_documents import data_document
+from coord.cli.common.znode_documents import data_document, format_iso_time, to_epoch_ms
 from coord_client import ACL
 from coord_client._profiles.values import format_acl, parse_acl
 from coord_protocol.paths import MAX_SEQUENCE, parent_of, validate_path
+from coord_protocol.policies import Policy, parse_policy
+from coord_protocol.requests import MAX_ZNODE_TTL_MS
 
 
 class Content(NamedTuple):
@@ -45,6 +52,12 @@ class Content(NamedTuple):
     next_sequence: int | None = None
     """Number of children ever created, which numbers the next sequential child; None if it does not matter."""
 
+    ttl_ms: int = 0
+    """0 if the file names no TTL."""
+
+    due_ms: int = 0
+    """Time at which a delayed item is due, in ms since 1970; 0 without a delay."""
+
 
 class Document(NamedTuple):
     """A subtree."""
@@ -53,6 +66,9 @@ class Document(NamedTuple):
 
     znodes: Mapping[str, Content]
     """Znodes by their paths relative to `path`. "/" is the subtree's root."""
+
+    policies: Mapping[str, Policy]
+    """Policies by the relative paths of their subtrees."""
 
     is_chroot: bool = False
     """Whether the subtree is the whole chroot of the exporting client."""
@@ -71,11 +87,14 @@ class _ZnodeFields(msgspec.Struct, forbid_unknown_fields=True):
     encoding: Literal["utf-8", "base64"] = "utf-8"
     acl: list[str | _AclFields] | None = None
     next_sequence: Annotated[int, msgspec.Meta(ge=0, le=MAX_SEQUENCE)] | None = None
+    ttl: Annotated[float, msgspec.Meta(ge=0.001, le=MAX_ZNODE_TTL_MS / 1000)] | None = None
+    due: Annotated[datetime, msgspec.Meta(tz=True)] | None = None
 
 
 class _DocumentFields(msgspec.Struct, forbid_unknown_fields=True):
     path: str
     znodes: dict[str, Any]
+    policies: dict[str, str] = {}
     is_chroot: bool = False
 
 
@@ -94,6 +113,10 @@ def format_document(document: Document) -> str:
     lines = ["{", f'  "path": {_format_json(document.path)},']
     if document.is_chroot:
         lines.append('  "is_chroot": true,')
+    if document.policies:
+        paths = sorted(document.policies, key=tree_order)
+        policy_lines = [f'    {_format_json(path)}: "{document.policies[path]}"' for path in paths]
+        lines += ['  "policies": {', ",\n".join(policy_lines), "  },"]
     lines += ['  "znodes": {', ",\n".join(znode_lines), "  }", "}"]
     return "\n".join(lines)
 
@@ -106,6 +129,10 @@ def _encode_content(content: Content) -> dict[str, Any]:
         fields["acl"] = list(map(_format_entry, content.acl))
     if content.next_sequence is not None:
         fields["next_sequence"] = content.next_sequence
+    if content.ttl_ms:
+        fields["ttl"] = content.ttl_ms / 1000 if content.ttl_ms % 1000 else content.ttl_ms // 1000
+    if content.due_ms:
+        fields["due"] = format_iso_time(content.due_ms)
     return fields
 
 
@@ -148,7 +175,24 @@ def parse_document(text: bytes) -> Document:
             raise ValueError(f"znode {path!r}: {error}") from None
         if path != "/" and parent_of(path) not in fields.znodes:
             raise ValueError(f"znode {path!r}: its parent {parent_of(path)!r} is missing")
-    return Document(fields.path, znodes, fields.is_chroot)
+
+    policies = {}
+    for path, policy_text in fields.policies.items():
+        try:
+            validate_path(path)
+            policies[path] = _parse_policy(policy_text, has_znode=path in znodes)
+        except ValueError as error:
+            raise ValueError(f"policy {path!r}: {error}") from None
+    return Document(fields.path, znodes, policies, fields.is_chroot)
+
+
+def _parse_policy(text: str, *, has_znode: bool) -> Policy:
+    policy = parse_policy(text)
+    if policy.is_closed:
+        raise ValueError("an import cannot write to a subtree with writes=off")
+    if policy.type is not None and not has_znode:
+        raise ValueError("the root of this CRDT subtree is missing among the znodes")
+    return policy
 
 
 def _decode_content(fields: _ZnodeFields) -> Content:
@@ -162,7 +206,9 @@ def _decode_content(fields: _ZnodeFields) -> Content:
     else:
         data = fields.data.encode()
     acl = None if fields.acl is None else tuple(map(_parse_entry, fields.acl))
-    return Content(data, acl, fields.next_sequence)
+    ttl_ms = round((fields.ttl or 0) * 1000)
+    due_ms = 0 if fields.due is None else to_epoch_ms(fields.due)
+    return Content(data, acl, fields.next_sequence, ttl_ms, due_ms)
 
 
 def _reject_repeated_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:

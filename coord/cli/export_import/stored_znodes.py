@@ -2,22 +2,33 @@
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple
 
 from coord.admin import Moment, PastZnode
 from coord.admin.history.pages import HistoryReader
 from coord.admin.history.point_in_time import read_znodes
 from coord.admin.history.scanning import OnStep, all_paths, scan
+from coord.admin.history.timers import TimerTable
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.progress import Tally
 from coord.core.state.znodes.acl import ADMIN, permits
-from coord_client import ACL, Client
+from coord_client import ACL, Client, Stat
 from coord_protocol.errors import NoAuth, NoNode
+from coord_protocol.timers import Timers
 
 MAX_SCANS: Final = 5
 """Maximum number of scans on ZooKeeper, which has no history of changes, so that two scans in a row must agree."""
 
-StoredZnode: TypeAlias = PastZnode
+
+class StoredZnode(NamedTuple):
+    """A znode in the cluster. `PastZnode` describes the first fields."""
+
+    data: bytes | None
+    stat: Stat
+    acl: tuple[ACL, ...] | None
+
+    timers: Timers | None
+    """None if they are unknown: ZooKeeper does not show them, and earlier releases did not record them."""
 
 
 async def read_subtree(client: Client, root: str, tally: Tally, *, with_acls: bool) -> dict[str, StoredZnode]:
@@ -28,9 +39,10 @@ async def read_subtree(client: Client, root: str, tally: Tally, *, with_acls: bo
     """
     await client.sync()
     on_step = await _start_progress(tally, client, root)
-    found = await scan(client, root, follows=all_paths, with_acls=with_acls, on_step=on_step)
+    timers: TimerTable = {}
+    found = await scan(client, root, follows=all_paths, with_acls=with_acls, on_step=on_step, timers=timers)
     await _require_full_acls(client, found)
-    return found
+    return _add_timers(found, timers)
 
 
 async def read_moment(
@@ -41,9 +53,15 @@ async def read_moment(
     if at is None and not client.session.has_extensions:
         return await _read_until_unchanged(client, root, tally, with_acls=with_acls)
     on_step = await _start_progress(tally, client, root)
-    found = await read_znodes(HistoryReader(client), root, at, recursive=True, with_acls=with_acls, on_step=on_step)
+    timers: TimerTable = {}
+    reader = HistoryReader(client, timers=timers)
+    found = await read_znodes(reader, root, at, recursive=True, with_acls=with_acls, on_step=on_step)
     await _require_full_acls(client, found)
-    return found
+    return _add_timers(found, timers)
+
+
+def _add_timers(znodes: Mapping[str, PastZnode], timers: TimerTable) -> dict[str, StoredZnode]:
+    return {path: StoredZnode(*znode, timers.get((path, znode.stat.czxid))) for path, znode in znodes.items()}
 
 
 async def _start_progress(tally: Tally, client: Client, root: str) -> OnStep:
@@ -77,7 +95,7 @@ async def _read_until_unchanged(client: Client, root: str, tally: Tally, *, with
     raise Failure(message, ExitCode.NO)
 
 
-async def _require_full_acls(client: Client, znodes: Mapping[str, StoredZnode]) -> None:
+async def _require_full_acls(client: Client, znodes: Mapping[str, PastZnode]) -> None:
     """Raise `NoAuth` if the server has hidden the hashes in an ACL."""
     # Servers replace all hashes by "x" for a client without the permission ADMIN. But a client can also store an "x".
     suspects = {path: znode.acl for path, znode in znodes.items() if znode.acl and _has_only_masked_hashes(znode.acl)}

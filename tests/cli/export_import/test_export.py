@@ -12,12 +12,14 @@ from coord.cli.export_import.document import parse_document
 from coord.core.state.znodes.acl import digest_of
 from coord_client import ACL, OPEN_ACL_UNSAFE
 from coord_client.sync import Client, connect
+from coord_protocol.paths import MAX_DEPTH, MAX_PATH_LENGTH
 from tests.cli.commands import Shell
 from tests.cli.export_import.loading import ANN, file_of, load
 from tests.operating import operate
 
 pytestmark = pytest.mark.e2e
 
+ITEM: Final = "/items/item-100-0000000000"
 ONLY_ANN: Final = (ACL(31, "digest", digest_of(b"ann:a")),)
 
 
@@ -38,21 +40,37 @@ def test_copy_has_the_same_data_and_acls(shell: Shell, client: Client) -> None:
     assert all(line.isprintable() for line in exported.lines)
 
 
-@pytest.mark.parametrize("option", ["--live", "--prune"])
-def test_heartbeat_works_again_after_its_imported_znode_is_deleted(coord_address: str, option: str) -> None:
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_file_with_a_byte_order_mark_is_imported(coord_address: str, encoding: str) -> None:
     shell = Shell(coord_address)
-    for path in "/app/kept", "/app/lost":
-        shell.ask("put", "-p", path, "ok", "--ttl", "600")
-    exported = shell.ask("export", "/app")
-    shell.ask("rm", "/app/lost")
-    shell.ask("import", "-", option, stdin=exported.stdout)
-    heartbeat = ("put", "/app/lost", "ok", "--ttl", "600")
-    assert shell.ask(*heartbeat).code == 1
+    value = '\ufeff{"a": 1} \t\n'
 
-    shell.ask("rm", "/app/lost")
+    shell.ask("import", "-", stdin=file_of({"/a": value}).decode().encode(encoding))
 
-    assert shell.ask(*heartbeat).code == 0
-    assert shell.ask("ls", "/app", "--long").text.count("ttl=10m00s") == 2
+    assert shell.ask("export", "/app").document["znodes"]["/a"] == {"data": value}
+
+
+@pytest.mark.parametrize(
+    ("root", "paths", "option"),
+    [
+        ("/app", ["/z" * depth for depth in range(1, MAX_DEPTH + 1)], "--prune"),
+        ("/app", ["/" + "z" * MAX_PATH_LENGTH], "--prune"),
+        ("/app", ["/items", ITEM, f"{ITEM}/{'z' * MAX_PATH_LENGTH}"], "--live"),
+        ("/", ["/zookeeper"], "--prune"),
+        ("/zookeeper", ["/z"], "--no-acls"),
+    ],
+    ids=["deep", "long", "below an item", "of the servers", "without a meaning"],
+)
+def test_file_with_an_invalid_path_changes_nothing(
+    coord_address: str, root: str, paths: list[str], option: str
+) -> None:
+    shell = Shell(coord_address)
+    znodes = {"/a": "x" * 600_000} | dict.fromkeys(paths, "")
+
+    codes = [load(shell, znodes, root, option, *preview).code for preview in (["--dry-run"], [])]
+
+    assert codes == [2, 2]
+    assert shell.ask("ls", "/").lines == ["zookeeper"]
 
 
 def test_export_of_the_root_leaves_out_system_znodes_and_ephemeral_znodes(coord_address: str) -> None:
@@ -183,15 +201,11 @@ def test_load_does_not_overwrite_a_concurrent_write(
 
 
 @pytest.mark.parametrize("shell", ["coord"], indirect=True)
-def test_load_notices_neither_a_crdt_write_nor_a_recreated_znode_with_the_same_version(
-    shell: Shell, client: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_load_does_not_notice_a_crdt_write(shell: Shell, client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     operate(client, Admin.set_policy, "/app/hits", "kind=crdt type=counter")
     load(shell, {"/a": "1", "/hits": "", "/hits/home": "1"})
 
     def write_meanwhile(*arguments: Any) -> Any:
-        client.delete("/app/a")
-        client.create("/app/a", b"theirs")
         client.set("/app/hits/home", b"+10")
         return find_deletions(*arguments)
 

@@ -118,10 +118,9 @@ def test_load_replaces_the_items_of_another_queue_only_with_prune(shell: Shell, 
 
 
 @on_coord
-def test_held_and_delayed_items_are_free_in_a_copy_and_can_be_removed(shell: Shell, client: Client) -> None:
+def test_held_items_are_free_in_a_copy_and_can_be_removed(shell: Shell, client: Client) -> None:
     old, new = client.queue("/old", max_attempts=1), client.queue("/new")
     old.put_all([b"dead", b"held"])
-    old.put(b"delayed", delay=3600)
     with pytest.raises(ValueError, match="broken"), old.take():
         raise ValueError("broken")
 
@@ -136,7 +135,7 @@ def test_held_and_delayed_items_are_free_in_a_copy_and_can_be_removed(shell: She
     for _ in range(new.size()):
         with new.take(timeout=0) as item:
             taken.append((item.value, item.attempt, item.last_error))
-    assert taken == [(b"held", 1, None), (b"delayed", 1, None), (b"later", 1, None), (b"dead", 1, "ValueError: broken")]
+    assert taken == [(b"held", 1, None), (b"later", 1, None), (b"dead", 1, "ValueError: broken")]
 
 
 @on_coord
@@ -175,10 +174,10 @@ def test_export_shows_one_moment_of_a_busy_queue(shell: Shell, client: Client, m
     client.create("/old/", sequence=True, make_parents=True)
     get, before = scanning._get, shell.ask("export", "/old").document
 
-    async def write_and_get(reader: Any, path: str) -> Any:
+    async def write_and_get(reader: Any, *arguments: Any, **options: Any) -> Any:
         await reader.create("/old/", sequence=True)
         await reader.delete(f"/old/{min(await reader.get_children('/old'))}")
-        return await get(reader, path)
+        return await get(reader, *arguments, **options)
 
     with monkeypatch.context() as patch:
         patch.setattr(scanning, "_get", write_and_get)
@@ -191,10 +190,10 @@ def test_export_never_shows_half_a_transaction(shell: Shell, client: Client, mon
     client.create("/old/child", make_parents=True)
     get, numbers = scanning._get, count()
 
-    async def write_and_get(reader: Any, path: str) -> Any:
+    async def write_and_get(reader: Any, *arguments: Any, **options: Any) -> Any:
         if (number := next(numbers)) < 4:
             await reader.transaction(Set("/old", b"%d" % number), Set("/old/child", b"%d" % number))
-        return await get(reader, path)
+        return await get(reader, *arguments, **options)
 
     monkeypatch.setattr(scanning, "_get", write_and_get)
     znodes = shell.ask("export", "/old").document["znodes"]

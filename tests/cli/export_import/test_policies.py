@@ -1,0 +1,127 @@
+"""A copy keeps its policies, or the import is refused before it changes anything."""
+
+import json
+from typing import Any, Final
+
+import pytest
+
+from coord.admin import Admin
+from coord_client import ACL
+from coord_client.sync import Client
+from tests.cli.commands import Ended, Shell
+from tests.cli.export_import.loading import file_of
+from tests.operating import operate
+
+pytestmark = pytest.mark.e2e
+
+on_coord: Final = pytest.mark.parametrize("shell", ["coord"], indirect=True)
+
+LINEARIZABLE: Final = "reads=linearizable"
+COUNTER: Final = "kind=crdt type=counter"
+
+
+def load_policies(shell: Shell, policies: dict[str, str], znodes: dict[str, Any], *options: str) -> Ended:
+    document = json.loads(file_of(znodes)) | {"policies": policies}
+    return shell.ask("import", "-", *options, stdin=json.dumps(document).encode())
+
+
+@on_coord
+def test_copy_has_the_policies_of_its_original(shell: Shell, client: Client) -> None:
+    client.create("/shop/old/flags", make_parents=True)
+    policies = {"/": LINEARIZABLE, "/flags": "kind=chain", "/no/znode": "reads=any"}
+    operate(client, Admin.set_policy, "/shop", LINEARIZABLE)
+    operate(client, Admin.set_policy, "/shop/old/flags", "kind=chain")
+    operate(client, Admin.set_policy, "/shop/old/no/znode", "reads=any")
+    exported = shell.ask("export", "/shop/old").stdout
+
+    preview = shell.ask("import", "-", "/new", "--dry-run", stdin=exported)
+    assert shell.ask("import", "-", "/plain", "--no-policies", stdin=exported).code == 0
+    assert not shell.ask("export", "/").document["policies"].keys() & {"/new", "/plain"}
+    imported = shell.ask("import", "-", "/new", stdin=exported)
+
+    assert preview.lines == imported.lines
+    assert shell.ask("export", "/new").document["policies"] == policies
+    assert shell.ask("import", "-", "/new", stdin=exported).lines == []
+    assert shell.ask("import", "-", stdin=exported).lines == []
+
+
+@on_coord
+def test_policy_of_the_file_replaces_another_and_others_stay(shell: Shell) -> None:
+    load_policies(shell, {"/a": "reads=any", "/b": "reads=any"}, {})
+
+    assert load_policies(shell, {"/a": LINEARIZABLE}, {}, "--prune").code == 0
+
+    assert shell.ask("export", "/app").document["policies"] == {"/a": LINEARIZABLE, "/b": "reads=any"}
+
+
+@on_coord
+@pytest.mark.parametrize("has_root", [False, True])
+def test_import_begins_a_crdt_subtree(shell: Shell, client: Client, *, has_root: bool) -> None:
+    if has_root:
+        client.ensure_path("/app/hits")
+    policies = {"/hits": COUNTER, "/hits/home": "reads=any"}
+
+    imported = load_policies(shell, policies, {"/hits": "3", "/hits/home": "7"})
+
+    assert imported.code == 0, imported.stderr
+    assert [client.crdt.counter(path).add(1) for path in ("/app/hits", "/app/hits/home")] == [4, 8]
+
+
+@on_coord
+@pytest.mark.parametrize("type_", ["counter", "max", "register", "set"])
+def test_copy_of_an_empty_crdt_subtree_needs_no_second_import(shell: Shell, client: Client, type_: str) -> None:
+    operate(client, Admin.set_policy, "/app", f"kind=crdt type={type_}")
+    exported = shell.ask("export", "/app").stdout
+
+    assert shell.ask("import", "-", "/copy", stdin=exported).code == 0
+
+    again = shell.ask("import", "-", "/copy", stdin=exported)
+    assert (again.code, again.lines) == (0, [])
+
+
+@on_coord
+def test_deletion_is_undone_with_the_policies_of_its_time(shell: Shell, client: Client) -> None:
+    operate(client, Admin.set_policy, "/app/flags", LINEARIZABLE)
+    before = client.put("/app/flags/sale", b"on", make_parents=True).mzxid
+    operate(client, Admin.clear_policy, "/app/flags")
+    operate(client, Admin.set_policy, "/app/later", "reads=any")
+    client.delete("/app", recursive=True)
+
+    exported = shell.ask("export", "/app", "--at", str(before))
+
+    assert exported.document["policies"] == {"/flags": LINEARIZABLE}
+
+
+@on_coord
+@pytest.mark.parametrize(
+    "policies",
+    [
+        {"/full": COUNTER},
+        {"/chain/inner": COUNTER},
+        {"/hits": LINEARIZABLE},
+        {"/locked": LINEARIZABLE},
+        {"/locked/new": LINEARIZABLE},
+        {"/z": COUNTER, "/z/inner": LINEARIZABLE},
+        {"/z" * 20: LINEARIZABLE},
+        {"/z": "reads=fast"},
+    ],
+)
+def test_policy_that_cannot_be_set_changes_nothing(shell: Shell, client: Client, policies: dict[str, str]) -> None:
+    load_policies(shell, {"/chain": "kind=chain", "/hits": COUNTER}, {"/full": "1", "/chain": "", "/hits": ""})
+    client.create("/app/locked", acl=[ACL(15, "world", "anyone")])
+    before = shell.ask("export", "/app").text
+    znodes = {"/a": "new", "/full": "1", "/chain": "", "/chain/inner": "", "/z": ""}
+
+    codes = [load_policies(shell, policies, znodes, *preview).code for preview in (["--dry-run"], [])]
+
+    assert codes in ([1, 1], [2, 2])
+    assert shell.ask("export", "/app").text == before
+
+
+@pytest.mark.ci
+@pytest.mark.needs("zookeeper")
+@pytest.mark.parametrize("shell", ["zookeeper"], indirect=True)
+def test_zookeeper_takes_a_file_only_without_its_policies(shell: Shell, client: Client) -> None:
+    assert load_policies(shell, {"/": LINEARIZABLE}, {}).code == 1
+    assert client.exists("/app") is None
+    assert load_policies(shell, {"/": LINEARIZABLE}, {}, "--no-policies").code == 0
