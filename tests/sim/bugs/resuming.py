@@ -20,8 +20,9 @@ from coord.core.state.znodes.znode import Znode
 from coord_client._operations.changes import HistoryCursor, TransactionReader
 from coord_client._session.request import Request
 from coord_client._session.watches import Watch, Watches
-from coord_protocol.extensions import ChangeRecord, HistoryPage
+from coord_protocol.extensions import ChangeRecord
 from coord_protocol.records import EventType
+from coord_protocol.timers import HistoryPage2
 from tests.sim import scenarios
 from tests.sim.bugs.registry import bug
 from tests.sim.programs.past import BY_TIME
@@ -100,9 +101,9 @@ def gap_looks_like_no_changes(patch: pytest.MonkeyPatch) -> None:
     """A query that reaches the start of the history ends as if it were complete."""
     add_history = changes._add_history
 
-    def without_gap(page: HistoryPage, *arguments: Any) -> Position | None:
-        reached = add_history(page, *arguments)
-        return None if reached is None or reached.zxid <= page.reaches_zxid else reached
+    def without_gap(reply: HistoryPage2, *arguments: Any) -> Position | None:
+        reached = add_history(reply, *arguments)
+        return None if reached is None or reached.zxid <= reply.page.reaches_zxid else reached
 
     patch.setattr(changes, "_add_history", without_gap)
 
