@@ -198,7 +198,8 @@ class ChangeStream(Stream[ChangeSet]):
 
     The iteration raises:
 
-    - `HistoryCompacted`: the server no longer has the next change.
+    - `HistoryCompacted`: the server no longer has the next change, or the client could not read the watched znode when
+      that change was made.
     - `NoAuth`: the client may no longer read the watched znode.
     - `ClusterReset`: the cluster was restored or replaced.
     """

@@ -287,20 +287,38 @@ async def test_children_are_listed_in_pages() -> None:
 
 
 @on_both_backends
-async def test_resumed_watch_skips_the_changes_that_an_acl_has_hidden() -> None:
+async def test_resumed_watch_reports_a_change_that_the_acl_of_its_znode_has_hidden() -> None:
     server = InlineServer()
     server.create("/orders")
     async with client_of(server) as client:
         position = server.zxid
+        server.create("/orders/before")
         server.set_acl("/orders", UNREADABLE)
         server.create("/orders/hidden")
         server.set_acl("/orders", OPEN_ACL_UNSAFE)
-        server.create("/orders/visible")
 
         async with client.watch("/orders", after=position) as changes:
-            change_set = await anext(changes)
+            assert brief(await anext(changes)) == [(CREATED, "/orders/before", b"")]
+            with pytest.raises(HistoryCompacted):
+                await anext(changes)
 
-        assert [event.path for event in change_set.events] == ["/orders/visible"]
+
+@on_both_backends
+async def test_resumed_watch_continues_if_only_a_child_was_unreadable_or_nothing_has_changed_meanwhile() -> None:
+    server = InlineServer()
+    server.create("/orders")
+    server.create("/orders/child")
+    async with client_of(server) as client:
+        position = server.zxid
+        server.set_acl("/orders", UNREADABLE)
+        server.set_acl("/orders", OPEN_ACL_UNSAFE)
+        server.set_acl("/orders/child", UNREADABLE)
+        server.create("/orders/child/hidden")
+        server.set_acl("/orders/child", OPEN_ACL_UNSAFE)
+        server.create("/orders/visible")
+
+        async with client.watch("/orders", recursive=True, after=position) as changes:
+            assert await drained(changes) == [[(CREATED, "/orders/visible", b"")]]
 
 
 @on_both_backends

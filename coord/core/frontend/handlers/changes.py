@@ -38,6 +38,7 @@ from coord.core.state.znodes.znode import ROOT, Znode
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     DROPPED_ACL,
+    LOCK_OUT_VERSION,
     Actor,
     ChangeRecord,
     ChangesPage,
@@ -111,6 +112,8 @@ class _Selection:
         """Length of the paths and data in the page."""
         self.has_met_dropped_acl = False
         """Whether a change was hidden only because the history no longer has one of its ACLs."""
+        self.has_met_lock_out = False
+        """Whether a change was hidden by a former ACL of the request's root, and by no later ACL."""
         is_confined = caller.application and not caller.is_operator
         self._first_zxid = find_first_zxid(machine.znodes, caller.application) if is_confined else 0
         self._is_locked_out = not _may_read(caller, _nearest_znode(machine, root))
@@ -150,7 +153,7 @@ class _Selection:
         """Return whether the client could read the znode, and list its ancestors from the root of the request down, at
         the time of the change, and whether it still can. A deleted znode keeps its last ACL.
 
-        Also counts the work towards the page's limit, and sets `has_met_dropped_acl`.
+        Also counts the work towards the page's limit, and sets `has_met_dropped_acl` and `has_met_lock_out`.
         """
         if (shows_data and self._is_locked_out) or not self._caller.reaches(self._machine.znodes, change.path):
             return False
@@ -165,7 +168,21 @@ class _Selection:
 
         refusing = [acl for acl in acls if not permits(acl, READ, self._caller.identities)]
         self.has_met_dropped_acl |= bool(refusing) and all(acl == DROPPED_ACL for acl in refusing)
+        if refusing and self._caller.extensions_version >= LOCK_OUT_VERSION:
+            self.has_met_lock_out |= self._was_locked_out(change)
         return not refusing
+
+    def _was_locked_out(self, change: RecordedChange) -> bool:
+        """Return whether the root's ACL refused the client at the time of a change, and no later ACL refuses it."""
+        root = self._machine.znodes.get(self._root)
+        if root is None or root.czxid > change.zxid:  # the client may never have had access to the deleted znode
+            return False
+
+        may_read = partial(permits, perms=READ, identities=self._caller.identities)
+        root_acls = [acl for length, acl in change.ancestor_acls if length == len(self._root)]
+        if change.path == self._root:
+            root_acls = [change.acl]
+        return not all(map(may_read, root_acls)) and all(map(may_read, self._later_acls(change)))
 
     def _later_acls(self, change: RecordedChange) -> Iterator[Acl]:
         """Yield the current ACLs, and the last ACLs of deleted znodes, from the changed znode up to the request's
@@ -406,6 +423,11 @@ def _add_changes(
                 if page.changes:
                     return segment.position_before(index)
                 text = f"this server no longer has a large value or a long ACL of zxid {change.zxid}"
+                raise RequestRefused(Code.HISTORY_COMPACTED, f"{text}; read the znodes again, and watch from there")
+            if selection.has_met_lock_out:
+                if page.changes:
+                    return segment.position_before(index)
+                text = "a former ACL of the znode has hidden the next change from this client"
                 raise RequestRefused(Code.HISTORY_COMPACTED, f"{text}; read the znodes again, and watch from there")
             if not is_shown:
                 page.is_partial = True
