@@ -6,7 +6,10 @@ stored as JSON: see `coord_client.recipes._json_codec`.
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+
+from coord_protocol.marks import strip_mark
 
 if TYPE_CHECKING:
     from cattrs import Converter
@@ -25,6 +28,21 @@ class Codec(Protocol[V]):
 
     def decode(self, path: str, data: bytes) -> V:
         """Return a new object for the data of a znode. Raises `InvalidRecord`."""
+
+    def encode_item(self, path: str, value: V) -> bytes:
+        """Like `encode`, for an item of a queue. The data gets a mark: see `coord_protocol.marks`."""
+
+    def decode_item(self, path: str, data: bytes) -> V:
+        """Like `decode`, but also raise `InvalidRecord` if the value would lack a needed field."""
+
+    def decode_settings(self, path: str, data: bytes) -> V:
+        """Like `decode`, but also raise `InvalidRecord` for a misspelled key."""
+
+    def mark(self, value: V, data: bytes, optional: Collection[str] = ()) -> bytes:
+        """Return `data`, which encodes `value`, with a mark. `optional` names further keys that readers may ignore."""
+
+    def find_lost_fields(self, value: V, data: bytes) -> list[str]:
+        """Return the locations of the needed fields of `data` that its decoded `value` lacks."""
 
 
 def build_codec(path: str, kind: object, converter: Converter | None) -> Codec[Any]:
@@ -50,3 +68,20 @@ class _BytesCodec:
 
     def decode(self, path: str, data: bytes) -> bytes:
         return data
+
+    def encode_item(self, path: str, value: bytes) -> bytes:
+        data = self.encode(path, value)
+        own_mark = data[len(strip_mark(data)) :]  # as in a copy of `Item.data`
+        return data + own_mark  # repeated, because `decode_item` removes one mark
+
+    def decode_item(self, path: str, data: bytes) -> bytes:
+        return strip_mark(data)
+
+    def decode_settings(self, path: str, data: bytes) -> bytes:
+        return data
+
+    def mark(self, value: bytes, data: bytes, optional: Collection[str] = ()) -> bytes:
+        return data
+
+    def find_lost_fields(self, value: bytes, data: bytes) -> list[str]:
+        return []

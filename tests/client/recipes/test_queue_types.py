@@ -50,7 +50,7 @@ async def test_item_has_the_value_that_a_queue_or_a_draft_has_put(world: ClientW
 
             for _ in range(2):
                 async with queue.take(timeout=5) as item:
-                    assert (item.value, item.data) == (value, data)
+                    assert (item.value, item.data.rstrip()) == (value, data)
 
 
 @in_every_way(extensions=True)
@@ -94,3 +94,12 @@ async def test_unsupported_type_needs_a_converter() -> None:
         await queue.put(Fraction(1, 3))
         async with queue.take() as item:
             assert item.value == Fraction(1, 3)
+
+
+async def test_settings_of_a_queue_are_read_only() -> None:
+    async with client_of(InlineServer()) as client:
+        queue = client.queue(PATH, max_attempts=3, retry_delay=2, grace_period=5)
+        for name, value in {"max_attempts": 3, "retry_delay": 2, "grace_period": 5}.items():
+            with pytest.raises(AttributeError):
+                setattr(queue, name, None)
+            assert getattr(queue, name) == value

@@ -10,7 +10,7 @@ from decimal import Decimal
 from enum import Enum, IntEnum
 from fractions import Fraction
 from functools import cached_property
-from typing import Any, Literal
+from typing import Any, Generic, Literal, TypeVar
 from uuid import UUID, uuid4
 from zoneinfo import ZoneInfo
 
@@ -275,10 +275,66 @@ async def test_records_are_bytes_by_default() -> None:
         assert server.znodes["/r/binary"].data == b"\xff"
 
 
-def test_deque_comes_back_without_its_maxlen() -> None:
-    stored = after_update(deque[int], {}, lambda draft: draft.update(key=deque([1, 2], maxlen=2)))
+@dataclass(frozen=True)
+class Logins:
+    times: deque[int] = field(default_factory=lambda: deque(maxlen=3))
 
-    assert after_update(deque[int], stored, lambda draft: draft["key"].append(3)) == {"key": [1, 2, 3]}
+
+@attrs.define
+class AttrsLogins:
+    times: deque[int] = attrs.Factory(lambda: deque(maxlen=3))
+
+
+class ModelLogins(pydantic.BaseModel):
+    times: deque[int] = pydantic.Field(default_factory=lambda: deque(maxlen=3))
+
+
+@pytest.mark.parametrize("kind", [Logins, AttrsLogins, ModelLogins])
+def test_deque_keeps_the_maxlen_of_its_default_unless_it_is_already_longer(kind: Any) -> None:
+    def log_in(draft: Draft[Any]) -> None:
+        for key in "new", "full", "long":
+            draft.setdefault(key, kind()).times.append(9)
+
+    result = after_update(kind, {"full": {"times": [1, 2, 3]}, "long": {"times": [1, 2, 3, 4]}}, log_in)
+
+    assert result == {"new": {"times": [9]}, "full": {"times": [2, 3, 9]}, "long": {"times": [1, 2, 3, 4, 9]}}
+
+
+@pytest.mark.parametrize(("kind", "value"), [(deque[int], deque([1], 2)), (Logins, Logins(deque([1], 10)))])
+def test_deque_that_would_lose_its_maxlen_is_refused(kind: Any, value: object) -> None:
+    with pytest.raises(InvalidRecord, match="maxlen"):
+        after_update(kind, {}, lambda draft: draft.update(key=value))
+
+
+@dataclass
+class Tagged:
+    tags: Sequence[str] = ()
+
+
+@pytest.mark.parametrize("tags", [["a"], ("a",)])
+def test_sequence_field_accepts_a_list_and_a_tuple(tags: Sequence[str]) -> None:
+    def store_and_copy(draft: Draft[Tagged]) -> None:
+        assert draft["old"] == Tagged(tags)
+        draft.update(new=Tagged(tags), copy=replace(draft["old"]))
+
+    stored = {"tags": ["a"]}
+
+    assert after_update(Tagged, {"old": stored}, store_and_copy) == dict.fromkeys(["old", "new", "copy"], stored)
+
+
+T = TypeVar("T")
+
+
+@dataclass
+class Page(Generic[T]):
+    entries: list[T] = field(default_factory=list)
+
+
+@pytest.mark.parametrize("stored", ["text", ["text"]])
+def test_generic_dataclass_is_read_only_from_an_object(stored: object) -> None:
+    assert after_update(Page[int], {}, lambda draft: draft.update(key=Page([1]))) == {"key": {"entries": [1]}}
+    with pytest.raises(InvalidRecord, match="not a JSON object"):
+        after_update(Page[int], {"key": stored}, lambda draft: draft["key"])
 
 
 def test_change_that_the_json_does_not_show_is_refused() -> None:
@@ -411,7 +467,7 @@ def test_unknown_fields_follow_a_decoded_object_and_otherwise_stay_with_the_key(
 
     result = after_update(Line, {"old": TEA, "same": TEA, "replaced": OIL, "reset": OIL}, change)
 
-    assert result == {"moved": TEA, "same": TEA | {"count": 2}, "replaced": OIL | {"name": "new"}, "reset": OIL | JAM}
+    assert result == {"moved": TEA, "same": TEA | {"count": 2}, "replaced": OIL | {"name": "new"}, "reset": JAM}
 
 
 @pytest.mark.parametrize(
@@ -419,9 +475,8 @@ def test_unknown_fields_follow_a_decoded_object_and_otherwise_stay_with_the_key(
     [
         (lambda draft: draft.update(b=draft["a"], a=replace(draft["a"], count=9)), {"a": TEA | {"count": 9}, "b": TEA}),
         (lambda draft: draft.update(a=replace(draft.pop("a"), count=9)), {"a": TEA | {"count": 9}, "b": JAM}),
-        (lambda draft: (draft.clear(), draft.update(a=Line("tea", 9))), {"a": TEA | {"count": 9}}),
+        (lambda draft: (draft.clear(), draft.update(a=Line("tea", 9))), {"a": {"name": "tea", "count": 9}}),
         (lambda draft: draft.update(a=draft["b"], b=draft["a"]), {"a": JAM, "b": TEA}),
-        (lambda draft: draft.update(b=Line(draft.pop("a").name)), {"b": JAM | {"name": "tea"}}),
         (
             lambda draft: (draft.update(c=replace(draft.pop("a"))), draft.drop_unknown_fields("a")),
             {"b": JAM, "c": JAM | {"name": "tea"}},
@@ -440,9 +495,10 @@ def test_record_that_moves_onto_an_equal_record_keeps_its_unknown_fields() -> No
     assert after_update(Line, {"a": TEA, "b": JAM | {"name": "tea"}}, move) == {"b": TEA}
 
 
-def test_copy_of_a_deleted_record_under_a_new_key_is_refused() -> None:
+@pytest.mark.parametrize("others", [{}, {"b": JAM}])
+def test_copy_of_a_deleted_record_under_another_key_is_refused(others: dict[str, Any]) -> None:
     with pytest.raises(InvalidRecord, match=r"/r/a: .*\$.gift, .*draft.drop_unknown_fields\('a'\)"):
-        after_update(Line, {"a": TEA}, lambda draft: draft.update(b=replace(draft.pop("a"))))
+        after_update(Line, {"a": TEA} | others, lambda draft: draft.update(b=replace(draft.pop("a"))))
 
 
 class Booking(pydantic.BaseModel):

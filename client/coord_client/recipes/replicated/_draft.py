@@ -6,17 +6,19 @@ from collections.abc import Callable, Iterator, MutableMapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Extension, Op
 from coord_client._runtime.callbacks import CallbackArgument, call_application
 from coord_client.recipes.queue._producer import DEFAULT_PRIORITY, Producer
+from coord_client.recipes.replicated._job import Job
 from coord_client.recipes.replicated._moment import HIDDEN, Moment, StoredRecord
 from coord_client.recipes.replicated._record_type import RecordType
-from coord_client.recipes.replicated._unknown_fields import UnknownFields
+from coord_client.recipes.replicated._unknown_fields import DecodedRecord, UnknownFields
 from coord_protocol.arguments import require_type, wrong_type
 from coord_protocol.errors import InvalidRecord, NoAuth
+from coord_protocol.marks import strip_mark
 from coord_protocol.paths import join
 
 V = TypeVar("V")
@@ -86,6 +88,9 @@ class Attempt:
 
     writes: Writes = field(default_factory=dict)
 
+    unchanged: Writes = field(default_factory=dict)
+    """The assignments that need no write, because their records already have that data."""
+
     jobs: list[Op | Extension] = field(default_factory=list)
     """The operations that put items into queues."""
 
@@ -105,17 +110,6 @@ class Attempt:
             if current_data != seen_data:
                 return False
         return True
-
-
-class _Decoded(NamedTuple):
-    """A record that a draft has decoded."""
-
-    value: object
-
-    known: bytes
-    """The data that `value` had when it was decoded, without unknown fields."""
-
-    unknown: UnknownFields | None
 
 
 class AnyQueue(Protocol[J]):
@@ -153,13 +147,21 @@ class Draft(CallbackArgument, MutableMapping[str, V]):
         """The objects that the function has read or assigned."""
         self._assigned: set[str] = set()
         self._deleted: set[str] = set()
-        self._decoded: dict[str, _Decoded] = {}
+        self._decoded: dict[str, DecodedRecord] = {}
         """The stored records that the function has read. `_collect_writes` adds those that it has only replaced."""
         self._dropped: set[str] = set()
         """The keys that were passed to `drop_unknown_fields`."""
+        self._deleted_unread: set[str] = set()
+        """The keys whose records were deleted without being read. No new object can be a copy of such a record."""
+        self._has_unknown_fields = False
+        """Whether a record in `_decoded` has unknown fields."""
+        self._jobs: list[Job] = []
 
     def put(self, queue: AnyQueue[J], value: J, priority: int = DEFAULT_PRIORITY, *, delay: float = 0.0) -> None:
         """Add an item to a queue in the same transaction as this update, to trigger a side effect after the commit.
+
+        A record in `value` keeps the fields that this release's class does not know. The update raises `InvalidRecord`
+        if `value` may hold a copy or a part of a record that lacks them.
 
         Arguments:
 
@@ -177,7 +179,7 @@ class Draft(CallbackArgument, MutableMapping[str, V]):
         if producer.directory.startswith(join(self._type.path, "")):
             raise ValueError(f"{producer.directory}: keep queues outside of the records' path")
 
-        self._attempt.jobs += producer.build_operations([value], priority, delay)
+        self._jobs.append(Job(producer, value, priority, delay, may_hold_record=self._has_unknown_fields))
 
     def drop_unknown_fields(self, key: str) -> None:
         """Allow this update to discard the fields of the record `key` that this release's class does not know.
@@ -217,6 +219,8 @@ class Draft(CallbackArgument, MutableMapping[str, V]):
             raise KeyError(key)
         self._values.pop(key, None)
         self._deleted.add(key)
+        if key not in self._decoded:
+            self._deleted_unread.add(key)
 
     def __iter__(self) -> Iterator[str]:
         view = self._view_for_listing()
@@ -267,10 +271,13 @@ class Draft(CallbackArgument, MutableMapping[str, V]):
 
         path = self._type.path_of(key)
         known = self._type.codec.encode_unchecked(path, value)
-        unknown = None
-        if known != data:
-            unknown = UnknownFields(path, data, known) or None  # the JSON may also differ only in its formatting
-        self._decoded[key] = _Decoded(value, known, unknown)
+        record = DecodedRecord(key, value, known)
+        # The JSON may also differ only in its formatting.
+        if known != strip_mark(data) and (unknown := UnknownFields(path, data, known)):
+            needed = tuple(self._type.codec.find_lost_fields(value, data))
+            record = DecodedRecord(key, value, known, unknown, needed, unknown.find_nested_objects(value))
+            self._has_unknown_fields = True
+        self._decoded[key] = record
         return value
 
     def _is_unchanged(self, key: str, data: bytes) -> bool:
@@ -283,63 +290,96 @@ class Draft(CallbackArgument, MutableMapping[str, V]):
         assert stored is not None, "a decoded record exists"
         if data != self._decoded[key].known:
             return False
-        return data == stored or self._type.decode(key, stored) == self._values[key]
+        return data == strip_mark(stored) or self._type.decode(key, stored) == self._values[key]
 
-    def _collect_writes(self) -> Writes:
-        """Return the records that the function has changed. Raises `InvalidRecord`."""
-        reads = self._attempt.reads
+    def _collect_writes(self) -> None:
+        """Store the changed records and the jobs in the attempt. Raises `InvalidRecord`."""
+        attempt = self._attempt
         read_records = self._decoded.copy()
-        writes: Writes = dict.fromkeys(sorted(self._deleted))
+        encoded: dict[str, bytes] = {}
         for key, value in self._values.items():
             data = self._type.encode(key, value)
             if key in self._assigned or not self._is_unchanged(key, data):
-                writes[key] = data
+                encoded[key] = data
 
             # A record that was replaced without being read may have unknown fields too.
-            if key not in read_records and reads[key] is not None:
+            if key not in read_records and key not in self._deleted_unread and attempt.reads[key] is not None:
                 with suppress(InvalidRecord):  # overwriting repairs an invalid record
                     self._decode(key)
 
-        if any(decoded.unknown for decoded in self._decoded.values()):
-            kept = self._add_unknown_fields(writes, read_records)
-            self._refuse_lost_fields(writes, read_records, kept)
-        return {key: data for key, data in writes.items() if data != reads[key]}
+        sources = self._find_sources(read_records) if self._has_unknown_fields else {}
+        writes: Writes = dict.fromkeys(sorted(self._deleted))
+        for key, data in encoded.items():
+            writes[key] = self._complete(key, data, sources.get(key))
+        changes = {key: data for key, data in writes.items() if data != attempt.reads[key]}
 
-    def _add_unknown_fields(self, writes: Writes, read_records: dict[str, _Decoded]) -> set[UnknownFields]:
-        """Add the records' unknown fields to `writes`. Raises `InvalidRecord` if a field cannot be preserved.
+        if self._has_unknown_fields:
+            self._refuse_lost_fields(changes, read_records, sources)
+            self._complete_jobs(read_records, sources)
+        attempt.writes = changes
+        attempt.unchanged = {key: data for key, data in writes.items() if key not in changes}
+        attempt.jobs = [operation for job in self._jobs for operation in job.operations]
 
-        Returns the unknown fields that still belong to an object in the draft.
-        """
-        by_identity = {id(decoded.value): decoded for decoded in read_records.values()}
-        kept: set[UnknownFields] = set()
+    def _find_sources(self, read_records: dict[str, DecodedRecord]) -> dict[str, DecodedRecord]:
+        """Return, by key, the stored record whose unknown fields belong to each object in the draft."""
+        by_identity = {id(record.value): record for record in read_records.values()}
+        sources = {}
         for key, value in self._values.items():
             # A decoded object keeps its own fields under any key. A new object inherits the fields of its key.
             source = by_identity.get(id(value)) or self._decoded.get(key)
-            if source is None or not source.unknown or type(source.value) is not type(value):
-                continue
+            if source is not None and type(source.value) is type(value):
+                sources[key] = source
+        return sources
 
-            kept.add(source.unknown)
-            data = writes.get(key)
-            if data is not None and key not in self._dropped:
-                writes[key] = source.unknown.merge_into(key, data, partial(self._type.decodes_to, value))
-        return kept
+    def _complete(self, key: str, data: bytes, source: DecodedRecord | None) -> bytes:
+        """Add the unknown fields of `source`, and a mark, to the new data of a record. Raises `InvalidRecord`."""
+        value = self._values[key]
+        if source is None or source.unknown is None or key in self._dropped:
+            return self._type.mark(value, data)
+        merged = source.unknown.merge_into(key, data, partial(self._type.decodes_to, value))
+        return self._type.mark(value, merged, source.list_optional_names())
 
-    def _refuse_lost_fields(self, writes: Writes, read_records: dict[str, _Decoded], kept: set[UnknownFields]) -> None:
+    def _refuse_lost_fields(
+        self, changes: Writes, read_records: dict[str, DecodedRecord], sources: dict[str, DecodedRecord]
+    ) -> None:
         """Raise `InvalidRecord` if the function may have moved a record's content without its unknown fields."""
-        reads = self._attempt.reads
-        written_keys = {key for key, data in writes.items() if data not in (None, reads[key])}
-        has_created_record = any(reads[key] is None for key in written_keys)
-        for key, decoded in read_records.items():
-            unknown = decoded.unknown
-            if not unknown or unknown in kept or key in self._dropped:
+        written_keys = {key for key, data in changes.items() if data is not None}
+        has_created_record = any(self._attempt.reads[key] is None for key in written_keys)
+        read_ids = {id(record.value) for record in read_records.values()}
+        new_object_keys = {key for key, value in self._values.items() if id(value) not in read_ids}
+        # A new object that replaces an unread record inherits that record's fields, whatever it is a copy of.
+        inherited = [sources[key].unknown if key in sources else None for key in new_object_keys - read_records.keys()]
+
+        kept_keys = {source.key for source in sources.values()}
+        for key, record in self._decoded.items():
+            unknown = record.unknown
+            if unknown is None or key in kept_keys or key in self._dropped:
                 continue
 
+            # The function has given the record another class. None stands for no record.
+            if record.needed and key in new_object_keys and self._values[key] is not None:
+                raise unknown.build_error(key, record.needed[0])
+            if key not in read_records:
+                continue
             # The function may have moved a nested object into another record.
             if unknown.nested and any(other != key for other in written_keys):
                 raise unknown.build_error(key, min(unknown.nested.values()))
-            # The function may have copied the record to a new key.
-            if unknown.top_level and has_created_record:
+            # The function may have copied the record to another key.
+            if unknown.top_level and (has_created_record or not all(map(unknown.has_same_top_level, inherited))):
                 raise unknown.build_error(key, min(unknown.top_level))
+
+    def _complete_jobs(self, read_records: dict[str, DecodedRecord], sources: dict[str, DecodedRecord]) -> None:
+        """Add the unknown fields to the records in the jobs. Raises `InvalidRecord` if a job could lose one."""
+        by_identity = {id(record.value): record for record in read_records.values()}
+        by_identity |= {id(self._values[key]): source for key, source in sources.items()}
+        for identity, record in by_identity.items():
+            if record.key in self._dropped:
+                by_identity[identity] = record._replace(unknown=None)
+
+        at_risk = [record for key, record in read_records.items() if record.unknown and key not in self._dropped]
+        for job in self._jobs:
+            job.refuse_copies(at_risk, by_identity)
+            job.add_unknown_fields(self._type, by_identity)
 
 
 def run_attempt(
@@ -350,9 +390,8 @@ def run_attempt(
     draft = Draft(client, record_type, view, attempt)
     try:
         attempt.result = call_application(function, draft)
-        attempt.writes = call_application(Draft._collect_writes, draft)
+        call_application(Draft._collect_writes, draft)
     except Exception as error:  # `Replicated.update` raises it to its caller
         attempt.error = error
-        attempt.jobs = []
     draft._view = None
     return attempt

@@ -260,7 +260,9 @@ class Replicated(Generic[V]):
 
         run_function = partial(self._run, copy_context(), function)
         relied_on = self._client.session.lifetime.relied_on
-        update = Update(run_function, build_fence_checks(fence), current_blocks(), relied_on, new_event())
+        registrations = self._committer.registered.copy()
+        checks = build_fence_checks(fence)
+        update = Update(run_function, checks, current_blocks(), relied_on, registrations, new_event())
         with within(timeout) as scope:
             with suppress(ClusterReset):  # the function has not run yet
                 await self._client.session.wait_connected()
@@ -325,6 +327,7 @@ class Replicated(Generic[V]):
 
         The block is never interrupted, because a registration provides no mutual exclusion. If the block ends normally
         while the client is connected, the record has disappeared from this replica by the end of the `with` statement.
+        An update that is still waiting at the end of the block no longer writes the key.
 
         The call replaces another process's registration of the same key, which is usually left over from before a
         restart. While this registration has itself been replaced, an update that writes the key raises `NodeExists`.
@@ -351,9 +354,8 @@ class Replicated(Generic[V]):
         if key in registered:
             raise ValueError(f"{self.path}: this replica has registered {key!r} already; change the record with `set`")
 
-        registration = Registration(
-            self._client, self.path, key, self._type.encode(key, value), build_fence_checks(fence)
-        )
+        data = self._type.mark(value, self._type.encode(key, value))
+        registration = Registration(self._client, self.path, key, data, build_fence_checks(fence))
         registered[key] = registration
         try:
             with self._client.session.lifetime.pinned():
@@ -365,6 +367,7 @@ class Replicated(Generic[V]):
                 yield
         finally:
             del registered[key]
+            registration.has_ended = True
             await delete_eventually(self._client, registration.end)
         await self._wait_for_deletion(key, registration)
 
@@ -404,8 +407,13 @@ class Replicated(Generic[V]):
         finally:
             self._is_in_function = False
 
-        # The commit checks the mzxid of each written key, so it fails if one of these owners changes in the meantime.
+        # A registration learns its value from commits, so it needs one even if the record already has that value.
         registered = self._committer.registered
+        for key, data in attempt.unchanged.items():
+            if key in registered and data not in (None, registered[key].data):
+                attempt.writes[key] = data
+
+        # The commit checks the mzxid of each written key, so it fails if one of these owners changes in the meantime.
         attempt.owners = {key: view.moment.owners.get(key) for key in attempt.writes if key in registered}
         for key, owner in attempt.owners.items():
             if owner not in (None, self._client.session_id):
@@ -435,7 +443,7 @@ async def replicated(
     client: BaseClient, path: str, kind: object, converter: Converter | None
 ) -> AsyncIterator[Replicated[Any]]:
     """Open a replica: see `Client.replicated`."""
-    record_type = RecordType(path, build_codec(path, kind, converter))
+    record_type = RecordType(path, kind, build_codec(path, kind, converter))
     mapping = Replicated(client=client, record_type=record_type)
     replica = mapping._committer.replica
     try:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from dataclasses import dataclass
-from typing import Generic, TypeVar
+from typing import Generic, TypeVar, get_origin
 
 from coord_client.recipes._codec import Codec
+from coord_client.recipes._fields import find_fields
 from coord_client.recipes.replicated._keys import escape
 from coord_protocol.errors import InvalidRecord
 from coord_protocol.paths import join
@@ -18,6 +20,7 @@ class RecordType(Generic[V]):
     """Encodes and decodes the records below `path`. Error messages name the record's znode."""
 
     path: str
+    kind: object
     codec: Codec[V]
 
     def path_of(self, key: str) -> str:
@@ -28,6 +31,16 @@ class RecordType(Generic[V]):
 
     def decode(self, key: str, data: bytes) -> V:
         return self.codec.decode(self.path_of(key), data)
+
+    def mark(self, value: V, data: bytes, optional: Collection[str] = ()) -> bytes:
+        """Add a mark to the data of a record that an update could give another class, such as a member of a union.
+
+        Any other record needs no mark, because each update writes its unknown fields back.
+        """
+        has_fixed_class = type(value) is (get_origin(self.kind) or self.kind)
+        if has_fixed_class or not find_fields(value.__class__):
+            return data
+        return self.codec.mark(value, data, optional)
 
     def decodes_to(self, value: V, data: bytes) -> bool:
         """Return whether decoding `data` gives `value`."""

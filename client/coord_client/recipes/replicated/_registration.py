@@ -30,6 +30,8 @@ class Registration:
         self._path = join(parent, escape(key))
         self.data = data
         """The latest data that this replica has committed for the key."""
+        self.data_in_doubt: set[bytes] = set()
+        """The data of later commits whose outcomes are unknown."""
         self.fence = fence
         self.deleted_mzxid = 0
         """`Stat.mzxid` of the znode that `end` deleted; 0 if it deleted nothing."""
@@ -39,6 +41,8 @@ class Registration:
         """This client's latest session that owned the znode. A lagging server may still show it after it expired."""
         self.is_expected = False
         """Whether the record exists, or `keep` is about to create it again. False after a refusal to do that."""
+        self.has_ended = False
+        """Whether the block of `register` has ended."""
         self._waiting = anyio.CancelScope()
         """Scope of the latest wait of `keep`."""
 
@@ -82,6 +86,16 @@ class Registration:
                     await watch.wait()
         finally:
             watch.cancel()
+
+    def on_committed(self, data: bytes) -> None:
+        """Remember the data that this replica has written, in case the record must be created again."""
+        self.data = data
+        self.data_in_doubt.clear()
+
+    def on_seen(self, data: bytes | None) -> None:
+        """Learn from the record's current data that a commit with an unknown outcome has taken effect."""
+        if data in self.data_in_doubt:
+            self.data = data
 
     def check_again(self) -> None:
         """End the wait of `keep`. A server drops its watch silently if the znode changes while it is unreadable."""

@@ -14,9 +14,34 @@ from __future__ import annotations
 import json
 from collections import Counter
 from collections.abc import Callable, Iterator
-from typing import Any
+from functools import cached_property
+from typing import Any, NamedTuple
 
+from coord_client.recipes._fields import find_fields, find_objects
 from coord_protocol.errors import InvalidRecord
+
+
+class DecodedRecord(NamedTuple):
+    """A stored record that a draft has decoded."""
+
+    key: str
+    value: object
+
+    known: bytes
+    """The data that `value` had when it was decoded, without unknown fields."""
+
+    unknown: UnknownFields | None = None
+
+    needed: tuple[str, ...] = ()
+    """Locations of the unknown fields that, by the record's mark, do not have their defaults."""
+
+    nested_objects: tuple[object, ...] = ()
+    """The objects inside the top-level fields that contain unknown fields."""
+
+    def list_optional_names(self) -> set[str]:
+        """Return the names of the unknown fields that are not `needed`."""
+        names = set() if self.unknown is None else self.unknown.names
+        return {name for name in names if not any(location.endswith(f".{name}") for location in self.needed)}
 
 
 class UnknownFields:
@@ -40,6 +65,31 @@ class UnknownFields:
 
     def __bool__(self) -> bool:
         return bool(self.top_level or self.nested)
+
+    @property
+    def first_location(self) -> str:
+        return min([*self.top_level, *self.nested.values()])
+
+    @cached_property
+    def names(self) -> set[str]:
+        """Names of the unknown fields at all depths."""
+        stored_names = Counter(_list_names(_join_fields(self._stored)))
+        known_names = Counter(_list_names(_join_fields(self._known)))
+        return set(stored_names - known_names)
+
+    def find_nested_objects(self, value: object) -> tuple[object, ...]:
+        """Return the objects of the decoded `value` that are inside the top-level fields in `nested`."""
+        if not self.nested:
+            return ()
+        affected = {name: field if name in self.nested else None for name, field in self._known.items()}
+        parts = [part for part, _ in find_objects(value, _join_fields(affected))]
+        return tuple(part for part in parts if part is not value and find_fields(part.__class__))
+
+    def has_same_top_level(self, other: UnknownFields | None) -> bool:
+        """Return whether `other` has the same unknown top-level fields, with the same values."""
+        if other is None or set(self.top_level) != set(other.top_level):
+            return False
+        return all(self._stored[name] == other._stored[name] for name in self.top_level)
 
     def merge_into(self, key: str, data: bytes, decodes_to_new_value: Callable[[bytes], bool]) -> bytes:
         """Return `data`, the new JSON for `key`, with the unknown fields added.
@@ -83,11 +133,30 @@ def _parse_fields(data: bytes) -> dict[str, Any]:
     return {f"$.{name}": field for name, field in plain.items()}
 
 
+def _join_fields(fields: dict[str, Any]) -> Any:
+    """Return the parsed JSON of the record with these fields."""
+    return fields["$"] if "$" in fields else {name.removeprefix("$."): field for name, field in fields.items()}
+
+
 def _format_fields(fields: dict[str, Any]) -> bytes:
     """Return the JSON of the record with these fields. This is the inverse of `_parse_fields`."""
-    plain = fields["$"] if "$" in fields else {name.removeprefix("$."): field for name, field in fields.items()}
+    return format_json(_join_fields(fields))
+
+
+def format_json(plain: Any) -> bytes:
+    """Return the text of parsed JSON, which may have come from any client."""
     # A client in another language may have written NaN or a lone surrogate, although our own encoder refuses both.
     return json.dumps(plain, ensure_ascii=False, separators=(",", ":")).encode(errors="backslashreplace")
+
+
+def _list_names(plain: Any) -> Iterator[str]:
+    """Yield the name of each field in a JSON value."""
+    if isinstance(plain, dict):
+        yield from plain
+        plain = list(plain.values())
+    if isinstance(plain, list):
+        for element in plain:
+            yield from _list_names(element)
 
 
 def _list_locations(plain: Any, location: str) -> Iterator[str]:

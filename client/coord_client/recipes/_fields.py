@@ -1,0 +1,144 @@
+"""The fields of dataclasses, attrs classes and pydantic models, and their defaults. No I/O."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections import deque
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from functools import lru_cache
+from types import FunctionType
+from typing import Any, Final, NamedTuple, get_origin
+
+MAX_CACHED_CLASSES: Final = 1024  # a program that creates classes at run time must not leak them
+
+_EMPTY_FACTORIES: Final = (list, tuple, set, frozenset, deque, dict, str, bytes, int, float, bool)
+_JSON_CONTAINERS: Final = (dict, list)
+
+
+class Field(NamedTuple):
+    """A field of a class."""
+
+    attribute: str
+    key: str
+    """The field's key in JSON, unless a converter renames it."""
+    annotation: object
+    default: object
+    """A placeholder that equals no value, if the field has no constant default."""
+    factory: Callable[..., Any] | None
+
+
+def is_model(kind: Any) -> bool:
+    """Return whether a class or an object is a pydantic model. The client does not depend on pydantic."""
+    return hasattr(kind, "model_validate_json")
+
+
+@lru_cache(maxsize=MAX_CACHED_CLASSES)
+def find_fields(kind: Any) -> dict[str, Field]:
+    """Return the fields of a class by their attributes; {} for any other class."""
+    return {field.attribute: field for field in _list_fields(kind)}
+
+
+def _list_fields(kind: Any) -> Iterator[Field]:
+    if dataclasses.is_dataclass(kind):
+        for field in dataclasses.fields(kind):
+            factory = None if field.default_factory is dataclasses.MISSING else field.default_factory
+            yield Field(field.name, field.name, field.type, field.default, factory)
+    elif is_model(kind):
+        for name, info in kind.model_fields.items():
+            yield Field(name, info.serialization_alias or name, info.annotation, info.default, info.default_factory)
+    else:
+        for attribute in getattr(kind, "__attrs_attrs__", ()):
+            factory = getattr(attribute.default, "factory", None)
+            yield Field(attribute.name, attribute.name, attribute.type, attribute.default, factory)
+
+
+@lru_cache(maxsize=MAX_CACHED_CLASSES)
+def _find_fields_by_key(kind: Any) -> dict[str, Field]:
+    """Return the fields of a class by their keys, and by the folded keys that a converter's spelling would give."""
+    fields = find_fields(kind).values()
+    return {_fold(field.key): field for field in fields} | {field.key: field for field in fields}
+
+
+def _fold(key: str) -> str:
+    return key.replace("_", "").replace("-", "").lower()
+
+
+def list_default_flags(value: object, plain: Any, optional: Collection[str]) -> list[bool]:
+    """Return the flags for the mark of `value`, whose parsed JSON is `plain`: see `coord_protocol.marks`.
+
+    A key that belongs to no field is needed, unless it is in `optional`.
+    """
+    flags: list[bool] = []
+
+    def visit(value: Any, plain: Any) -> None:
+        fields = _find_fields_by_key(value.__class__)
+        if "root" in fields and getattr(value, "__pydantic_root_model__", False):
+            visit(value.root, plain)
+        elif isinstance(plain, list):
+            for part, plain_part in zip(_list_parts(value, len(plain)), plain, strict=True):
+                if isinstance(plain_part, _JSON_CONTAINERS):
+                    visit(part, plain_part)
+        elif fields:
+            for key, plain_part in plain.items():
+                field = fields.get(key) or fields.get(_fold(key))
+                part = None if field is None else getattr(value, field.attribute, None)
+                is_default = key in optional if field is None else _is_default(field, part)
+                flags.append(is_default)
+                if not is_default and isinstance(plain_part, _JSON_CONTAINERS):
+                    visit(part, plain_part)
+        else:
+            for part, plain_part in zip(_list_parts(value, len(plain)), plain.values(), strict=True):
+                flags.append(False)
+                if isinstance(plain_part, _JSON_CONTAINERS):
+                    visit(part, plain_part)
+
+    visit(value, plain)
+    return flags
+
+
+def find_objects(value: Any, plain: Any) -> Iterator[tuple[object, dict[str, Any]]]:
+    """Yield `value` and each object or collection inside it, with its part of `plain`, the parsed JSON of `value`."""
+    fields = _find_fields_by_key(value.__class__)
+    if "root" in fields and getattr(value, "__pydantic_root_model__", False):
+        yield from find_objects(value.root, plain)
+    elif fields and isinstance(plain, dict):
+        for key, plain_part in plain.items():
+            if field := fields.get(key) or fields.get(_fold(key)):
+                yield from find_objects(getattr(value, field.attribute, None), plain_part)
+    elif isinstance(plain, _JSON_CONTAINERS):
+        plain_parts = plain.values() if isinstance(plain, dict) else plain
+        for part, plain_part in zip(_list_parts(value, len(plain)), plain_parts, strict=True):
+            yield from find_objects(part, plain_part)
+
+    if value is not None and isinstance(plain, _JSON_CONTAINERS):
+        yield value, plain
+
+
+def _list_parts(value: object, count: int) -> Iterable[object]:
+    """Return the `count` elements or values of a collection; all None if a hook has given its JSON another shape."""
+    if not isinstance(value, Collection) or len(value) != count:
+        return [None] * count
+    return value.values() if isinstance(value, Mapping) else value
+
+
+def _is_default(field: Field, part: object) -> bool:
+    """Return whether a field has its default. The result of a function such as `uuid4` is a value, not a default."""
+    factory = field.factory
+    if factory is None:
+        return (part == field.default) is True  # an array compares by element
+    if (get_origin(factory) or factory) in _EMPTY_FACTORIES:
+        return isinstance(part, Collection | int | float) and not part
+    if _returns_literal(factory):
+        return (part == factory()) is True
+    if factory is not type(part):
+        return False
+    fields = find_fields(part.__class__).values()
+    return bool(fields) and all(_is_default(inner, getattr(part, inner.attribute, None)) for inner in fields)
+
+
+def _returns_literal(factory: object) -> bool:
+    """Return whether a factory is a function such as `lambda: ["mail"]`, which uses no name and has no side effect."""
+    if not isinstance(factory, FunctionType):
+        return False
+    code = factory.__code__
+    return not (code.co_names or code.co_freevars or code.co_argcount)

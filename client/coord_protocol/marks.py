@@ -1,0 +1,55 @@
+r"""The mark by which the writer of a JSON value tells other releases of an application which fields they may ignore.
+
+A release that lacks a field cannot know the field's default, so the writer says which fields have only their defaults.
+The mark is white space after the JSON text, which every JSON parser skips:
+
+    {"amount":500,"currency":"JPY"}     followed by " \t\t \t\t"
+    {"amount":500,"currency":"EUR"}     followed by " \t\t \t\t", " " and " \t"
+
+After its fixed start, the mark has one flag for each key of each object, in the order of the text. A space and a tab
+say that the key has its default, and the keys inside its value then have no flags. A space alone says that the key is
+*needed*: a reader that ignores it acts on another value than was written. The keys after the last flag are needed too.
+
+Data without a mark, such as that of another language, has no needed keys.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+_START: Final = b" \t\t \t\t"
+_DEFAULT: Final = b" \t"
+_NEEDED: Final = b" "
+_JSON_STARTS: Final = (b"{", b"[")
+
+
+def add_mark(data: bytes, flags: Sequence[bool]) -> bytes:
+    """Return a JSON object or array with a mark. `flags` says for each key whether it has its default."""
+    encoded = b"".join([_DEFAULT if is_default else _NEEDED for is_default in flags])
+    return data + _START + encoded.rstrip(_NEEDED)
+
+
+def strip_mark(data: bytes) -> bytes:
+    r"""Return `data` without its mark. Any other data is returned unchanged.
+
+    >>> strip_mark(add_mark(b'{"a":1}', [True])), strip_mark(b'{"a":1} \t')
+    (b'{"a":1}', b'{"a":1} \t')
+    """
+    if not data.endswith(b"\t") or not data.startswith(_JSON_STARTS):
+        return data
+    text, start, flags = data.rpartition(_START)
+    if not start or flags.replace(_DEFAULT, b"").strip(_NEEDED):
+        return data
+    return text
+
+
+def read_flags(data: bytes) -> list[bool] | None:
+    """Return the flags of the mark of `data`, up to the last key that has its default; None if there is no mark.
+
+    >>> read_flags(add_mark(b'{"a":1,"b":2,"c":3}', [False, True, False])), read_flags(b'{"a":1}')
+    ([False, True], None)
+    """
+    mark = data[len(strip_mark(data)) :]
+    if not mark:
+        return None
+    _, *flags = mark.removeprefix(_START).split(_NEEDED)
+    return [bool(tab) for tab in flags]
