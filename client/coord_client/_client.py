@@ -404,11 +404,23 @@ class Client(BaseClient):
     ) -> AbstractAsyncContextManager[ConfigCache[V]]: ...
     @overload
     def config(
-        self, path: str, kind: type[V], *, default: V = ..., converter: Converter | None = ...
+        self,
+        path: str,
+        kind: type[V],
+        *,
+        default: V = ...,
+        parse: Callable[[bytes], object] | None = ...,
+        converter: Converter | None = ...,
     ) -> AbstractAsyncContextManager[ConfigCache[V]]: ...
     @overload
     def config(
-        self, path: str, kind: object, *, default: object = ..., converter: Converter | None = ...
+        self,
+        path: str,
+        kind: object,
+        *,
+        default: object = ...,
+        parse: Callable[[bytes], object] | None = ...,
+        converter: Converter | None = ...,
     ) -> AbstractAsyncContextManager[ConfigCache[Any]]: ...
     def config(
         self,
@@ -428,15 +440,16 @@ class Client(BaseClient):
 
         If the client was opened with `wait=False` and there is a `default`, the block begins after at most 2 s. If no
         server has answered by then, the value is the default, and `is_live` is False. Such a client waits for a
-        connection only in the first 2 s after `connect`.
+        connection only in the first 2 s after `connect`. It also starts with the default if the data is invalid, so
+        check `ConfigCache.refused`.
 
         Arguments:
 
         - `path`: the znode to follow.
         - `kind`: the type of the value, as for `replicated`. The default is `bytes`.
-        - `default`: the value while the znode is missing, or has not had valid data yet.
-        - `parse`: used instead of `kind` for a format other than JSON. This function converts the znode's data, and
-          raises any exception for invalid data.
+        - `default`: the value while the znode is missing.
+        - `parse`: a function that converts the znode's data from a format other than JSON, and raises any exception for
+          invalid data. With a `kind`, its result is then checked and converted like parsed JSON.
         - `converter`: a cattrs converter for classes that need hooks, as for `replicated`.
 
         Returns a context manager that yields a `ConfigCache`.
@@ -444,7 +457,7 @@ class Client(BaseClient):
         Raises:
 
         - `NoNode`: the znode does not exist, and there is no `default`.
-        - The error of the conversion: the data is invalid, and there is no `default`.
+        - The error of the conversion: the data is invalid, or has a misspelled key.
         - `NoAuth`: the client may not read the znode.
         """
         return config(self, path, build_parser(path, kind, parse, converter), default)
