@@ -35,6 +35,7 @@ from coord.cli.common.znode_documents import data_document
 from coord.cli.common.znode_paths import parse_item_name, path_argument
 from coord_client import Client
 from coord_client._runtime.concurrency import for_each
+from coord_protocol.marks import strip_mark
 from coord_protocol.paths import join
 from coord_protocol.printable import printable
 from coord_protocol.queues import DEAD, ITEMS, Settlement, is_item_name
@@ -156,8 +157,9 @@ def _build_listing_document(path: str, listing: QueueListing, *, is_truncated: b
 
 def _build_item_document(item: ListedItem) -> dict[str, Any]:
     info = item.info
-    data_start = info.data or b""
-    if info.data_length > len(data_start):
+    data_start = strip_mark(info.data or b"")
+    data_length = info.data_length - len(info.data or b"") + len(data_start)
+    if data_length > len(data_start):
         # Truncation may have split the last character. Drop that fragment, so that the text is not shown as binary.
         with suppress(UnicodeDecodeError):
             decoder = codecs.getincrementaldecoder("utf-8")()
@@ -175,7 +177,7 @@ def _build_item_document(item: ListedItem) -> dict[str, Any]:
         "error": info.error or None,
         "data_start": data["data"],  # not `data`, so that no script takes it for the whole
         "encoding": data["encoding"],
-        "data_length": info.data_length,
+        "data_length": data_length,
         "is_hidden": info.is_hidden,
     }
 

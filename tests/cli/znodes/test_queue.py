@@ -78,6 +78,15 @@ def test_list_shows_the_values_of_each_state(shell: Shell, jobs: Queue[bytes]) -
     assert re.search(rf"{delayed} +delayed, due in (1h59m|2h00m)", table.text)
 
 
+def test_mark_of_an_item_is_not_shown(shell: Shell, client: Client) -> None:
+    name = client.queue("/jobs", dict[str, int]).put({"pages": 3})
+
+    [item] = shell.ask("queue", "list", "/jobs", "--json").document["items"]
+    assert (item["data_start"], item["data_length"]) == ('{"pages":3}', 11)
+    for command in ("queue", "list", "/jobs"), ("history", f"/jobs/items/{name}"):
+        assert re.search(r'{"pages":3} *$', shell.ask(*command).stdout, re.MULTILINE)
+
+
 def test_one_command_lists_all_dead_letters_and_one_retries_them(shell: Shell, jobs: Queue[bytes]) -> None:
     dead, waiting = bury(jobs, 101), jobs.put_all([b"good"] * 1100)
 
