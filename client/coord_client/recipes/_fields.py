@@ -38,6 +38,10 @@ def find_fields(kind: Any) -> dict[str, Field]:
     return {field.attribute: field for field in _list_fields(kind)}
 
 
+def fields_of(value: Any) -> dict[str, Field]:
+    return find_fields(value.__class__)
+
+
 def _list_fields(kind: Any) -> Iterator[Field]:
     if dataclasses.is_dataclass(kind):
         for field in dataclasses.fields(kind):
@@ -96,7 +100,7 @@ def list_default_flags(value: object, plain: Any, optional: Collection[str]) -> 
     return flags
 
 
-def find_objects(value: Any, plain: Any) -> Iterator[tuple[object, dict[str, Any]]]:
+def find_objects(value: Any, plain: Any) -> Iterator[tuple[object, Any]]:
     """Yield `value` and each object or collection inside it, with its part of `plain`, the parsed JSON of `value`."""
     fields = _find_fields_by_key(value.__class__)
     if "root" in fields and getattr(value, "__pydantic_root_model__", False):
@@ -126,13 +130,11 @@ def _is_default(field: Field, part: object) -> bool:
     factory = field.factory
     if factory is None:
         return (part == field.default) is True  # an array compares by element
-    if (get_origin(factory) or factory) in _EMPTY_FACTORIES:
-        return isinstance(part, Collection | int | float) and not part
-    if _returns_literal(factory):
+    if (get_origin(factory) or factory) in _EMPTY_FACTORIES or _returns_literal(factory):
         return (part == factory()) is True
     if factory is not type(part):
         return False
-    fields = find_fields(part.__class__).values()
+    fields = fields_of(part).values()
     return bool(fields) and all(_is_default(inner, getattr(part, inner.attribute, None)) for inner in fields)
 
 

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 from itertools import chain
 from typing import Any, Final, NamedTuple
 
-from coord_client.recipes._fields import find_fields, find_objects
+from coord_client.recipes._fields import fields_of, find_objects
 
 MIN_MISSPELLED_LETTERS: Final = 4
 """Length of the shortest word that can be misspelled. Shorter words, such as "ms" and "s", differ by design."""
@@ -24,8 +24,8 @@ MAX_TRIALS: Final = 50
 """Number of unwritten names that are tried separately; the rest are tried together. Each trial decodes the value, and a
 validator that respells a large mapping leaves thousands of names unwritten."""
 
-_NONSENSE: Final = [["\0"]]
-"""A value that no field accepts unnoticed."""
+_NONSENSE: Final = ([["\0"]], False)
+"""Two values of which a field rejects or reflects at least one, even if it uses only their truth."""
 
 Read = Callable[[Any], object]
 """Decodes parsed JSON without changing it. Raises any exception for invalid data."""
@@ -62,11 +62,12 @@ def find_ignored_keys(stored: Any, known: Any, default_flags: list[bool], read: 
 
 def find_misspelled_key(value: object, stored: Any, known: Any, read: Read) -> tuple[str, str] | None:
     """Return the location of an ignored key that is a near miss of an absent field, and the name of that field."""
-    object_ids = {id(plain) for part, plain in find_objects(value, known) if find_fields(part.__class__)}
+    fields_by_id = {id(plain): fields_of(part) for part, plain in find_objects(value, known)}
     for key in list(_list_unwritten_keys(stored, known, "$", iter(()))):
-        if id(key.known) not in object_ids:  # a mapping has no fields
+        fields = fields_by_id.get(id(key.known))
+        if not fields:  # a mapping has no fields
             continue
-        for field in key.known:
+        for field in (*key.known, *(field.key for field in fields.values())):  # a converter may omit the defaults
             is_similar = field not in key.stored and is_near_miss(key.name, field)
             if is_similar and _are_ignored([key], stored, read) and _fits(key, field, stored, read):
                 return key.location, field
@@ -96,9 +97,11 @@ def _are_ignored(keys: list[_Key], root: Any, read: Read) -> bool:
     before = read(root)
     originals = [key.stored[key.name] for key in keys]
     try:
-        for key in keys:
-            key.stored[key.name] = _NONSENSE
-        changed = read(root)
+        results = []
+        for nonsense in _NONSENSE:
+            for key in keys:
+                key.stored[key.name] = nonsense
+            results.append(read(root))
     except Exception:  # the application's validators may raise anything
         return False
     finally:
@@ -106,7 +109,7 @@ def _are_ignored(keys: list[_Key], root: Any, read: Read) -> bool:
             key.stored[key.name] = original
 
     # A default such as `uuid4` makes every result different, so a difference then proves nothing.
-    return changed == before or read(root) != before
+    return all(result == before for result in results) or read(root) != before
 
 
 def _fits(key: _Key, field: str, root: Any, read: Read) -> bool:

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Mapping
 from datetime import datetime, time
 from typing import Any, Final, NamedTuple
 
-from coord_client.recipes._fields import find_fields, is_model
+from coord_client.recipes._fields import fields_of, is_model
 
 UNWRITABLE: Final = "give each field a value of its annotated type"
 
@@ -109,4 +109,4 @@ def _read_fields(value: Any) -> Mapping[Any, Any]:
         return dict(enumerate(value))
     if is_model(value):
         return {**vars(value), **(value.model_extra or {})}
-    return {name: getattr(value, name, None) for name in find_fields(value.__class__)}
+    return {name: getattr(value, name, None) for name in fields_of(value)}

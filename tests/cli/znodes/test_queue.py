@@ -84,7 +84,7 @@ def test_mark_of_an_item_is_not_shown(shell: Shell, client: Client) -> None:
     [item] = shell.ask("queue", "list", "/jobs", "--json").document["items"]
     assert (item["data_start"], item["data_length"]) == ('{"pages":3}', 11)
     for command in ("queue", "list", "/jobs"), ("history", f"/jobs/items/{name}"):
-        assert re.search(r'{"pages":3} *$', shell.ask(*command).stdout, re.MULTILINE)
+        assert re.search(r'{"pages":3} *$', shell.ask(*command).text, re.MULTILINE)
 
 
 def test_one_command_lists_all_dead_letters_and_one_retries_them(shell: Shell, jobs: Queue[bytes]) -> None:

@@ -8,6 +8,7 @@ from typing import Any
 
 import pydantic
 import pytest
+from cattrs.preconf.json import make_converter
 
 from coord_client import InvalidRecord
 from coord_client._connecting import open_client
@@ -91,6 +92,11 @@ async def test_near_miss_of_an_absent_field_is_invalid(data: bytes) -> None:
 )
 async def test_key_of_another_release_is_ignored(data: bytes) -> None:
     assert await start(data) == Settings()
+
+
+async def test_near_miss_is_invalid_with_a_converter_that_omits_the_defaults() -> None:
+    with pytest.raises(InvalidRecord, match="correct the key"):
+        await start(b'{"limt": 1}', converter=make_converter(omit_if_default=True))
 
 
 async def test_alias_is_no_near_miss() -> None:

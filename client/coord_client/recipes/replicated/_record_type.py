@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Generic, TypeVar, get_origin
 
 from coord_client.recipes._codec import Codec
-from coord_client.recipes._fields import find_fields
+from coord_client.recipes._fields import fields_of
 from coord_client.recipes.replicated._keys import escape
 from coord_protocol.errors import InvalidRecord
 from coord_protocol.paths import join
@@ -38,7 +38,7 @@ class RecordType(Generic[V]):
         Any other record needs no mark, because each update writes its unknown fields back.
         """
         has_fixed_class = type(value) is (get_origin(self.kind) or self.kind)
-        if has_fixed_class or not find_fields(value.__class__):
+        if has_fixed_class or not fields_of(value):
             return data
         return self.codec.mark(value, data, optional)
 

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator
 from functools import cached_property
 from typing import Any, NamedTuple
 
-from coord_client.recipes._fields import find_fields, find_objects
+from coord_client.recipes._fields import fields_of, find_objects
 from coord_protocol.errors import InvalidRecord
 
 
@@ -83,7 +83,7 @@ class UnknownFields:
             return ()
         affected = {name: field if name in self.nested else None for name, field in self._known.items()}
         parts = [part for part, _ in find_objects(value, _join_fields(affected))]
-        return tuple(part for part in parts if part is not value and find_fields(part.__class__))
+        return tuple(part for part in parts if part is not value and fields_of(part))
 
     def has_same_top_level(self, other: UnknownFields | None) -> bool:
         """Return whether `other` has the same unknown top-level fields, with the same values."""
