@@ -61,8 +61,9 @@ async def test_short_outages_cause_no_warning(caplog: pytest.LogCaptureFixture) 
 async def test_configuration_logs_unparsable_version_without_its_data(caplog: pytest.LogCaptureFixture) -> None:
     async with coord.simulated(seed=1, servers=1) as world:
         client = await world.connect()
-        await client.put("/limit", b"secret")
         async with client.config("/limit", parse=int, default=7) as config:
+            await client.put("/limit", b"secret")
+            await config.refresh()
             assert config.value == 7
 
     assert lines_of(caplog) == [
