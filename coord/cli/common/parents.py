@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
-from coord_client import ACL, CREATOR_ALL_ACL, Client
+from coord_client import ACL, CREATOR_ALL_ACL, OPEN_ACL_UNSAFE, Client
 from coord_protocol.errors import NoAuth, NodeExists
 from coord_protocol.paths import parent_of
 from coord_protocol.records import Permission
@@ -22,8 +22,9 @@ async def create_guarding_parents(client: Client, path: str, acl: Sequence[ACL])
 
     Other clients keep the permissions to list the parents and to add children, if the default ACL gives them these.
     """
-    owners = await _find_owners(client, acl)
-    if not owners:
+    writers = [entry._replace(perms=int(Permission.ALL)) for entry in acl if entry.perms & _CAN_REPLACE]
+    logins = [identity for identity in await client.who_am_i() if identity[0] not in ("ip", "super")]
+    if any(entry.scheme == "world" for entry in writers) or not (writers or logins):
         await client.ensure_path(parent_of(path))
         return
 
@@ -43,18 +44,21 @@ async def create_guarding_parents(client: Client, path: str, acl: Sequence[ACL])
             continue
         # Only the servers know the inherited ACL. The version fails if another client has changed it meanwhile.
         default, _ = await client.get_acl(parent)
-        others = [entry._replace(perms=entry.perms & _HARMLESS) for entry in default if entry.perms & _HARMLESS]
-        await client.set_acl(parent, [*owners, *others], version=0)
+        await client.set_acl(parent, _restrict(default, writers, logins), version=0)
 
 
-async def _find_owners(client: Client, acl: Sequence[ACL]) -> list[ACL]:
-    """Return entries with all permissions for this client's login, and for each identity that may change the znode.
+def _restrict(default: Sequence[ACL], writers: Sequence[ACL], logins: Sequence[tuple[str, str]]) -> list[ACL]:
+    """Return a parent's ACL in which only the znode's writers and this client can delete children.
 
-    Return no entries if all clients may change the znode.
+    No identity gains a permission, because the parent's later children would inherit it.
     """
-    owners = [entry._replace(perms=int(Permission.ALL)) for entry in acl if entry.perms & _CAN_REPLACE]
-    if any(entry.scheme == "world" for entry in owners):
-        return []
-    if any(scheme not in ("ip", "super") for scheme, _ in await client.who_am_i()):
-        owners += CREATOR_ALL_ACL
-    return list(dict.fromkeys(owners))
+    if default == OPEN_ACL_UNSAFE:
+        owners = [*writers, *(CREATOR_ALL_ACL if logins else ())]
+        return [*dict.fromkeys(owners), ACL(_HARMLESS, "world", "anyone")]
+
+    def is_owner(entry: ACL) -> bool:
+        name = entry.id.partition(":")[0] if entry.scheme == "digest" else entry.id  # as `who_am_i` reports it
+        is_own = (entry.scheme, name) in logins if logins else entry.scheme == "ip"
+        return is_own or entry in writers
+
+    return [entry if is_owner(entry) else entry._replace(perms=entry.perms & _HARMLESS) for entry in default]

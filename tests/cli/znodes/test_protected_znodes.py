@@ -62,6 +62,19 @@ def test_user_of_a_protected_ancestor_cannot_replace_a_value_through_new_parents
     assert not is_public(own_shell, "/team/ann")
 
 
+def test_writer_of_one_value_gets_no_access_to_its_later_siblings(own_shell: Shell) -> None:
+    bob = own_shell.ask("acl", "digest", "bob", stdin=b"pw").lines[0]
+    run(own_shell, "put /team --if-absent --acl auth::cdrwa")
+
+    run(own_shell, f"put -p /team/notes/shared value --acl auth::cdrwa --acl digest:{bob}:rw")
+    run(own_shell, "put /team/notes/private value")
+
+    with connect(own_shell.servers, auth=[("digest", "bob:pw")]) as client:
+        client.set("/team/notes/shared", b"new")
+        with pytest.raises(NoAuth):
+            client.get("/team/notes/private")
+
+
 def test_import_keeps_open_children_open_and_lets_a_file_without_acls_inherit(own_shell: Shell) -> None:
     run(own_shell, "put /shop --if-absent --acl auth::cdrwa")
     run(own_shell, "put /shop/hours 9-17 --acl world:anyone:cdrwa")
