@@ -1,4 +1,4 @@
-"""Explanations for the errors with which OpenSSL refuses a certificate and its key, for clients and servers."""
+"""Explanations for unusable certificates, keys and files of CAs, for clients and servers."""
 
 import ssl
 from typing import Final
@@ -23,3 +23,14 @@ def find_certificate_problem(error: OSError) -> str | None:
     if not isinstance(error, ssl.SSLError) or error.library != "SSL" or not error.reason or is_key_mismatch(error):
         return None
     return _PROBLEMS.get(error.reason, f"OpenSSL refuses it with {error.reason}; give another certificate")
+
+
+def find_ca_problem(context: ssl.SSLContext) -> str | None:
+    """Return why the file of CAs that a context has loaded must be refused; None if the file is usable."""
+    # OpenSSL loads such a list, and ignores it. If it checked the list, the list's expiry would refuse all chains.
+    if context.cert_store_stats()["crl"]:
+        return (
+            "the file has a revocation list (CRL), which coord does not check; remove the list, and replace the CA to"
+            " shut out one of its certificates"
+        )
+    return None

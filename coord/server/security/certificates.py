@@ -13,7 +13,7 @@ from coord.server.security.member_cas import refuse_shared_ca
 from coord.server.security.secret_files import SecretFiles
 from coord.server.security.tls import CaKeys
 from coord.server.security.validity import HOW_TO_RENEW, read_certificates, read_validities
-from coord_protocol.tls_errors import find_certificate_problem, is_key_mismatch
+from coord_protocol.tls_errors import find_ca_problem, find_certificate_problem, is_key_mismatch
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,12 +80,8 @@ def create_context(
 
     if ca is not None:
         _trust(context, f"{table}.ca", ca)
-        # OpenSSL loads such a list, and ignores it. If it checked the list, the list's expiry would refuse all chains.
-        if context.cert_store_stats()["crl"]:
-            raise ConfigError(
-                f"{table}.ca = {str(ca)!r}: the file has a revocation list (CRL), which coord does not check; remove"
-                " the list, and replace the CA to shut out one of its certificates"
-            )
+        if (problem := find_ca_problem(context)) is not None:
+            raise ConfigError(f"{table}.ca = {str(ca)!r}: {problem}")
         context.verify_mode = ssl.CERT_REQUIRED
         # Trust every certificate in the file, root or not, as Java does for ZooKeeper.
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN

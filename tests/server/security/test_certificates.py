@@ -97,6 +97,8 @@ def test_revocation_list_among_the_cas_is_refused(files: TlsSettings) -> None:
         load_certificates(files, PeerTls())
     with pytest.raises(ConfigError, match=r"^peer_tls\.ca = .* revocation list"):
         load_peer_credentials(Settings(peer_tls=PeerTls(files.ca, files.cert, files.key)))
+    with pytest.raises(ValueError, match="revocation list"):
+        tls_files(ca=files.ca)
 
 
 async def test_renewed_files_are_used_unless_they_are_invalid(
