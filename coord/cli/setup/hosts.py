@@ -26,6 +26,8 @@ HTTP_OFFSET: Final = 200
 _FORMAT: Final = 'a line aliases = [...], and a line members.ID = "HOST:PORT" with the client address of each member'
 _LABEL: Final = r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
 _is_dns_name: Final = re.compile(rf"(?:{_LABEL}\.)*(?![0-9]+$){_LABEL}").fullmatch  # 10.0.0.256 is invalid
+_APPLICATIONS_COMMENT: Final = "# Written by coord app, so that a restore admits no revoked certificate. Do not edit."
+_APPLICATION_LINE: Final = re.compile(rf"(?m)^(?:{re.escape(_APPLICATIONS_COMMENT)}|applications[. ].*)\n")
 _Applications = dict[
     Annotated[str, msgspec.Meta(pattern=r"^[a-z0-9_-]+\Z")], Annotated[list[str], msgspec.Meta(min_length=1)]
 ]
@@ -126,12 +128,25 @@ class Hosts:
     def encode(self) -> bytes:
         comment = b"# Each member's client address, and further names of all members. After a change: coord renew\n"
         members = {f"members.{member}": str(address) for member, address in self.members.items()}
-        content = comment + encode_toml({"aliases": list(self.aliases), **members})
+        return comment + encode_toml({"aliases": list(self.aliases), **members}) + self._encode_applications()
+
+    def update_applications(self, text: str) -> bytes:
+        """Return the file's `text` with these applications. The operator's lines stay, unless another program has
+        reformatted the applications."""
+        own_lines = _APPLICATION_LINE.sub("", f"{text.rstrip()}\n").encode()
+        applications = self._encode_applications()
+        # After a header such as [members], the keys would belong to that table.
+        for content in own_lines + applications, applications + own_lines:
+            with suppress(ValueError):
+                if self._from_document(tomli.loads(content.decode())) == self:
+                    return content
+        return self.encode()
+
+    def _encode_applications(self) -> bytes:
         if self.applications is None:
-            return content
+            return b""
         applications = {f"applications.{name}": subjects for name, subjects in sorted(self.applications.items())}
-        comment = b"# Written by coord app, so that coord restore admits no revoked certificate. Do not edit.\n"
-        return content + comment + encode_toml(applications or {"applications": {}})
+        return f"{_APPLICATIONS_COMMENT}\n".encode() + encode_toml(applications or {"applications": {}})
 
     @property
     def servers(self) -> str:

@@ -19,6 +19,7 @@ from coord.cli.setup.certificates import read_identity
 from coord.cli.setup.folder import CLIENT_CERTIFICATE, replace_file
 from coord.cli.setup.hosts import HOSTS, Hosts
 from coord.core.state.znodes.applications import application_named_by
+from coord_protocol.text_files import read_text
 
 
 def record_subject(folder: Path, name: str, subject: str, *, replaces: str | None) -> None:
@@ -87,4 +88,5 @@ def _read_subject(folder: Path, name: str) -> str:
 
 
 def _write(folder: Path, hosts: Hosts, lists: Mapping[str, Sequence[str]]) -> None:
-    replace_file((folder / HOSTS).resolve(), replace(hosts, applications=lists).encode())
+    file = (folder / HOSTS).resolve()
+    replace_file(file, replace(hosts, applications=lists).update_applications(read_text(file)))

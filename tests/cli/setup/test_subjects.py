@@ -11,6 +11,7 @@ from coord.backup.bootstrap import load
 from coord.backup.survivors import Survivor
 from coord.cli.setup.certificates import read_identity
 from coord.cli.setup.hosts import HOSTS, Hosts
+from coord.cli.setup.subjects import record_subject
 from coord.core.state.machine import Machine
 from coord.core.state.znodes.applications import find_admitted, record_of
 from coord.server.storage.files import StoppedFiles
@@ -137,3 +138,28 @@ def test_missing_list_prevents_no_revocation(folder: Path) -> None:
 
     with serving(folder):
         assert [coord("app", command, "kept", "--folder", folder).code for command in ("rekey", "remove")] == [0, 0]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        '# Ask Ann first.\naliases = []\nmembers.1 = "zk1:2181"  # rack 4',
+        'aliases = []\n\n[members]\n# rack 4\n1 = "zk1:2181"\n',
+    ],
+)
+def test_list_keeps_the_lines_of_the_operator(tmp_path: Path, text: str) -> None:
+    (tmp_path / HOSTS).write_text(text)
+
+    record_subject(tmp_path, "shop", "first", replaces=None)
+    record_subject(tmp_path, "shop", "second", replaces="first")
+
+    assert text in (tmp_path / HOSTS).read_text()
+    assert Hosts.read(tmp_path).applications == {"shop": ["first", "second"]}
+
+
+def test_list_that_another_program_has_reformatted_is_continued(tmp_path: Path) -> None:
+    (tmp_path / HOSTS).write_text('aliases = []\nmembers.1 = "zk1:2181"\n[applications]\nshop = ["first"]\n')
+
+    record_subject(tmp_path, "shop", "second", replaces="first")
+
+    assert Hosts.read(tmp_path).applications == {"shop": ["first", "second"]}
