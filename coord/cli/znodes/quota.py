@@ -39,7 +39,7 @@ COLUMNS: Final = (
 )
 NO_LIMIT: Final = -1  # ZooKeeper's value for a limit that is not set
 NO_USAGE: Final = b"count=0,bytes=0"  # data of a new stats znode, which the server replaces
-INHERITED_ACL: Final = OPEN_ACL_UNSAFE  # with this ACL, a system znode inherits the ACL of its parent
+SYSTEM_ACL: Final = OPEN_ACL_UNSAFE  # with this ACL, a system znode inherits the ACL of its parent
 
 
 @click.group()
@@ -73,7 +73,7 @@ def set_(cluster: ClusterOptions, *, path: str, replace: bool, **limits: int | N
         if await client.exists(path) is None:
             raise NoNode(path)
         with _explaining_no_auth(path):
-            await client.ensure_path(directory, acl=INHERITED_ACL)
+            await client.ensure_path(directory, acl=SYSTEM_ACL)
             while True:  # until the command's timeout
                 with suppress(BadVersion, NodeExists):  # another client has changed the quota since it was read
                     await _write_limits(client, directory, given, keeps_others=not replace)
@@ -148,7 +148,7 @@ async def _write_limits(client: Client, directory: str, limits: Mapping[str, int
     limits_path = directory + LIMITS
     changes: list[Op] = []
     if await client.exists(limits_path) is None:
-        changes.append(Create(limits_path, format_limits(**limits), acl=INHERITED_ACL))
+        changes.append(Create(limits_path, format_limits(**limits), acl=SYSTEM_ACL))
     elif keeps_others:
         data, stat = await client.get(limits_path)
         old = parse_quota(data)
@@ -163,7 +163,7 @@ async def _write_limits(client: Client, directory: str, limits: Mapping[str, int
         changes.append(Set(limits_path, format_limits(**limits)))
 
     if await client.exists(directory + STATS) is None:
-        changes.append(Create(directory + STATS, NO_USAGE, acl=INHERITED_ACL))
+        changes.append(Create(directory + STATS, NO_USAGE, acl=SYSTEM_ACL))
     await client.transaction(*changes)
 
 
