@@ -24,6 +24,9 @@ MAX_TRIALS: Final = 50
 """Number of unwritten names that are tried separately; the rest are tried together. Each trial decodes the value, and a
 validator that respells a large mapping leaves thousands of names unwritten."""
 
+OPAQUE: Final = "\0opaque"
+"""Stands in the `known` JSON for an object that cannot be encoded. All keys of that object count as read."""
+
 _NONSENSE: Final = ([["\0"]], False)
 """Two values of which a field rejects or reflects at least one, even if it uses only their truth."""
 
@@ -76,6 +79,8 @@ def find_misspelled_key(value: object, stored: Any, known: Any, read: Read) -> t
 
 def _list_unwritten_keys(stored: Any, known: Any, location: str, flags: Iterator[bool]) -> Iterator[_Key]:
     """Yield the unwritten keys in the order of the text, and skip each key whose flag is True."""
+    if known == OPAQUE:
+        known = stored
     if isinstance(stored, list):
         known_elements = known if isinstance(known, list) and known else [{}]
         for index, element in enumerate(stored):

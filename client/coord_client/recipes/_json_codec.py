@@ -12,7 +12,7 @@ import cattrs
 
 from coord_client.recipes._converter import default_converter
 from coord_client.recipes._fields import list_default_flags
-from coord_client.recipes._ignored_keys import find_ignored_keys, find_misspelled_key
+from coord_client.recipes._ignored_keys import OPAQUE, find_ignored_keys, find_misspelled_key
 from coord_client.recipes._round_trip import UNWRITABLE, describe_loss
 from coord_protocol.arguments import require_type
 from coord_protocol.errors import InvalidRecord
@@ -21,6 +21,7 @@ from coord_protocol.marks import add_mark, read_flags, strip_mark
 V = TypeVar("V")
 
 _ENCODER: Final = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+_LENIENT_ENCODER: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), default=lambda _: OPAQUE)
 _UNSUPPORTED: Final = "use bytes, a dataclass, an attrs class or a pydantic model, or pass a `converter` with hooks"
 _UNREADABLE: Final = "run a release that knows its values, or correct, overwrite or delete the znode"
 _UNDECLARED: Final = "run a release that knows the field, or declare the field in this release's class"
@@ -108,10 +109,13 @@ class JsonCodec(Generic[V]):
         return find_ignored_keys(_parse(text), json.loads(known), read_flags(data) or [], self._read)
 
     def _encode_if_possible(self, value: V) -> bytes | None:
-        """Return the JSON of a decoded value. The converter of a process that only reads may be unable to encode."""
+        """Return the JSON of a decoded value, even if it could not be stored.
+
+        A default may be infinite, and the converter of a process that only reads may lack the hooks for encoding.
+        """
         try:
-            return self.encode_unchecked("", value)
-        except InvalidRecord:
+            return _LENIENT_ENCODER.encode(self._unstructure(value)).encode(errors="backslashreplace")
+        except Exception:  # the application's hooks may raise anything
             return None
 
     def _read(self, plain: Any) -> object:

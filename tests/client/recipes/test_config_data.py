@@ -1,5 +1,6 @@
 """Data that people write for a configuration: invalid data never turns on a default."""
 
+import math
 import tomllib
 from codecs import BOM_UTF8
 from dataclasses import dataclass, field
@@ -32,6 +33,11 @@ class Settings:
     since: date | None = None
     relays: list[Relay] = field(default_factory=list)
     quotas: dict[str, int] = field(default_factory=dict)
+
+
+@dataclass
+class Unlimited:
+    limit: float = math.inf  # JSON has no such number
 
 
 class Aliased(pydantic.BaseModel):
@@ -97,6 +103,13 @@ async def test_key_of_another_release_is_ignored(data: bytes) -> None:
 async def test_near_miss_is_invalid_with_a_converter_that_omits_the_defaults() -> None:
     with pytest.raises(InvalidRecord, match="correct the key"):
         await start(b'{"limt": 1}', converter=make_converter(omit_if_default=True))
+
+
+@pytest.mark.parametrize("kind", [Unlimited])
+async def test_near_miss_is_invalid_in_any_class(kind: Any) -> None:
+    assert await start(b'{"size": 1}', kind)
+    with pytest.raises(InvalidRecord, match="correct the key"):
+        await start(b'{"limt": 1}', kind)
 
 
 async def test_alias_is_no_near_miss() -> None:

@@ -1,6 +1,7 @@
 """Two releases of an application share queues and records, and lose no value."""
 
 import json
+import math
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
@@ -60,6 +61,12 @@ class WithId:
     id: UUID = field(default_factory=uuid4)
 
 
+@dataclass
+class Unlimited:
+    amount: int
+    limit: float = math.inf  # JSON has no such number
+
+
 @attrs.define
 class WithAttrs:
     amount: int
@@ -101,6 +108,7 @@ async def deliver(kind: Any, value: object, workers_kind: Any, converter: Conver
     [
         (New, YEN, Old, "$.currency"),
         (New, YEN, WithId, "$.currency"),
+        (New, YEN, Unlimited, "$.currency"),
         (Order, Order([New(1), YEN, New(2)]), OldOrder, "$.charges[].currency"),
         (list[New], [New(1), YEN], list[Old], "$[].currency"),
         (dict[int, New], {1: New(1), 2: YEN}, dict[int, Old], "$.2.currency"),
@@ -154,6 +162,29 @@ async def test_own_converter_that_respells_the_keys_loses_no_value() -> None:
     assert await deliver(WithAttrs, WithAttrs(5), Old, converter) == Old(5)
     with pytest.raises(InvalidRecord, match="isLive"):
         await deliver(WithAttrs, WithAttrs(5, is_live=False), Old, converter)
+
+
+class Handle:
+    """A class that its converter can only decode, and that has no `__eq__`."""
+
+    def __init__(self, plain: object) -> None:
+        self.plain = plain
+
+
+@dataclass
+class WithHandle:
+    body: Handle
+
+
+async def test_worker_whose_converter_cannot_encode_loses_no_value() -> None:
+    converter = make_converter()
+    converter.register_structure_hook(Handle, lambda plain, _: Handle(plain))
+
+    delivered = await deliver(Envelope, Envelope(YEN), WithHandle, converter)
+    assert isinstance(delivered, WithHandle)
+    assert delivered.body.plain == {"amount": 5, "currency": "JPY"}
+    with pytest.raises(InvalidRecord, match=r"\$.fee"):
+        await deliver(dict[str, int], {"body": 5, "fee": 1}, WithHandle, converter)
 
 
 @in_every_way(extensions=True)
