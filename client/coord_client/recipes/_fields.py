@@ -25,6 +25,8 @@ class Field(NamedTuple):
     default: object
     """A placeholder that equals no value, if the field has no constant default."""
     factory: Callable[..., Any] | None
+    input_key: str | None = None
+    """The key that pydantic reads instead of `key`, if the field has such an alias."""
 
 
 def is_model(kind: Any) -> bool:
@@ -49,7 +51,9 @@ def _list_fields(kind: Any) -> Iterator[Field]:
             yield Field(field.name, field.name, field.type, field.default, factory)
     elif is_model(kind):
         for name, info in kind.model_fields.items():
-            yield Field(name, info.serialization_alias or name, info.annotation, info.default, info.default_factory)
+            key = info.serialization_alias or name
+            input_key = info.validation_alias if isinstance(info.validation_alias, str) else None
+            yield Field(name, key, info.annotation, info.default, info.default_factory, input_key)
     else:
         for attribute in getattr(kind, "__attrs_attrs__", ()):
             factory = getattr(attribute.default, "factory", None)

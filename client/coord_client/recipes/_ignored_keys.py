@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 from itertools import chain
 from typing import Any, Final, NamedTuple
 
-from coord_client.recipes._fields import fields_of, find_objects
+from coord_client.recipes._fields import fields_of, find_objects, is_model
 
 MIN_MISSPELLED_LETTERS: Final = 4
 """Length of the shortest word that can be misspelled. Shorter words, such as "ms" and "s", differ by design."""
@@ -65,16 +65,30 @@ def find_ignored_keys(stored: Any, known: Any, default_flags: list[bool], read: 
 
 def find_misspelled_key(value: object, stored: Any, known: Any, read: Read) -> tuple[str, str] | None:
     """Return the location of an ignored key that is a near miss of an absent field, and the name of that field."""
-    fields_by_id = {id(plain): fields_of(part) for part, plain in find_objects(value, known)}
+    objects_by_id = {}
+    for part, plain in list(find_objects(value, known)):
+        objects_by_id[id(plain)] = part
+        if isinstance(plain, dict):
+            for name in _list_extra_keys(part):
+                plain.pop(name, None)
+
     for key in list(_list_unwritten_keys(stored, known, "$", iter(()))):
-        fields = fields_by_id.get(id(key.known))
-        if not fields:  # a mapping has no fields
+        owner = objects_by_id.get(id(key.known))
+        declared = [field.input_key or field.key for field in fields_of(owner).values()]
+        if not declared:  # a mapping has no fields
             continue
-        for field in (*key.known, *(field.key for field in fields.values())):  # a converter may omit the defaults
-            is_similar = field not in key.stored and is_near_miss(key.name, field)
-            if is_similar and _are_ignored([key], stored, read) and _fits(key, field, stored, read):
+        for field in (*key.known, *declared):  # a converter may omit the defaults
+            if field in key.stored or not is_near_miss(key.name, field):
+                continue
+            is_ignored = key.name in _list_extra_keys(owner) or _are_ignored([key], stored, read)
+            if is_ignored and _fits(key, field, stored, read):
                 return key.location, field
     return None
+
+
+def _list_extra_keys(part: Any) -> list[str]:
+    """Return the keys that a pydantic model with `extra="allow"` keeps, although they belong to no field."""
+    return list(part.model_extra or ()) if is_model(part) else []
 
 
 def _list_unwritten_keys(stored: Any, known: Any, location: str, flags: Iterator[bool]) -> Iterator[_Key]:

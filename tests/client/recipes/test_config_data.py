@@ -40,6 +40,14 @@ class Unlimited:
     limit: float = math.inf  # JSON has no such number
 
 
+class Extensible(pydantic.BaseModel, extra="allow"):
+    limit: int = 5
+
+
+class Renamed(pydantic.BaseModel):
+    maximum: int = pydantic.Field(5, validation_alias="limit")
+
+
 class Aliased(pydantic.BaseModel):
     colour: str = pydantic.Field("red", validation_alias=pydantic.AliasChoices("colour", "color"))
 
@@ -105,7 +113,7 @@ async def test_near_miss_is_invalid_with_a_converter_that_omits_the_defaults() -
         await start(b'{"limt": 1}', converter=make_converter(omit_if_default=True))
 
 
-@pytest.mark.parametrize("kind", [Unlimited])
+@pytest.mark.parametrize("kind", [Unlimited, Extensible, Renamed])
 async def test_near_miss_is_invalid_in_any_class(kind: Any) -> None:
     assert await start(b'{"size": 1}', kind)
     with pytest.raises(InvalidRecord, match="correct the key"):
