@@ -149,6 +149,8 @@ def _find_deque_limits(kind: Any) -> dict[str, int]:
     """Return the `maxlen` of each field whose default is a bounded deque. JSON has no place for that limit."""
     limits = {}
     for field in find_fields(kind).values():
+        if isinstance(field.default, deque) and field.default.maxlen is not None:
+            limits[field.attribute] = field.default.maxlen
         # The annotation may be a string. The factories of other fields are not called, as they may have side effects.
         if field.factory is not None and "deque" in str(field.annotation).lower():
             with suppress(Exception):  # the factory takes arguments, or returns no bounded deque

@@ -289,7 +289,11 @@ class ModelLogins(pydantic.BaseModel):
     times: deque[int] = pydantic.Field(default_factory=lambda: deque(maxlen=3))
 
 
-@pytest.mark.parametrize("kind", [Logins, AttrsLogins, ModelLogins])
+class CopiedLogins(pydantic.BaseModel):
+    times: deque[int] = deque(maxlen=3)  # pydantic copies the default
+
+
+@pytest.mark.parametrize("kind", [Logins, AttrsLogins, ModelLogins, CopiedLogins])
 def test_deque_keeps_the_maxlen_of_its_default_unless_it_is_already_longer(kind: Any) -> None:
     def log_in(draft: Draft[Any]) -> None:
         for key in "new", "full", "long":
