@@ -128,6 +128,24 @@ async def test_refused_outcome_hides_no_result_and_keeps_no_lock(
     assert len(caplog.records) == 2
 
 
+@pytest.mark.parametrize(("outage", "problems"), [(4, ()), (60, (JobProblem.FAILED,))])
+async def test_close_waits_for_the_outcome_while_the_session_lasts(outage: float, problems: object) -> None:
+    async def restart_later() -> None:
+        await trio.sleep(outage)
+        scene.world.start(1)
+
+    async with open_scene() as scene:
+        host = scene.world._cluster.add_host(3, scene.world._scheduler)  # the world would keep its client open
+        async with trio.open_nursery() as nursery:
+            async with host.connect([1], session_timeout=8) as client, client.once_per(PATH, NIGHTLY):
+                scene.world.kill(1)
+                nursery.start_soon(restart_later)
+            assert trio.current_time() < 15
+        await trio.sleep(15)
+
+        assert (await scene.read()).problems == problems
+
+
 async def test_outcome_does_not_bring_back_a_deleted_job() -> None:
     async with open_scene() as scene:
         with suppress(LockLost):

@@ -30,10 +30,14 @@ _ALREADY_GONE: Final = (NoNode, LockLost, ClientClosed, ClusterReset)
 """Errors that show that there is nothing left to delete."""
 
 
-async def delete_eventually(client: BaseClient, delete: Callable[[], Awaitable[None]]) -> None:
+async def delete_eventually(
+    client: BaseClient, delete: Callable[[], Awaitable[None]], *, stores_outcome: bool = False
+) -> None:
     """Run `delete` now if there is a connection, otherwise in the background as soon as possible. Never raises.
 
     If the servers refuse the deletion, a warning is logged, and the attempts continue while the session lasts.
+
+    `stores_outcome`: `delete` also writes data, so the end of the session cannot replace it, and a close waits for it.
     """
     is_done = False
     try:
@@ -44,6 +48,8 @@ async def delete_eventually(client: BaseClient, delete: Callable[[], Awaitable[N
                 is_done = True
     finally:
         if not is_done:  # there is no connection, or the attempt has failed, timed out or been cancelled
+            if stores_outcome:
+                client.session.grants.unsent_outcomes.add(delete)
             client.session.start_soon(_keep_deleting, client, delete)
 
 
@@ -76,6 +82,8 @@ async def _keep_deleting(client: BaseClient, delete: Callable[[], Awaitable[None
             if not has_warned:
                 log.warning("a release was refused, and is repeated while the session lasts: %s", error)
                 has_warned = True
+        finally:
+            client.session.grants.unsent_outcomes.discard(delete)
 
         await anyio.sleep(REFUSAL_PAUSE)
         if client.session.lifetime.expiries != expiries:

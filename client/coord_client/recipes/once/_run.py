@@ -64,6 +64,9 @@ class Run(Held):
         elif error is not None and not is_clean_exit:
             self.record_failure(type(error).__name__)
 
+    async def _delete_znode(self) -> None:
+        await self._contender.delete_znode(self._choose_deletion(), stores_outcome=True)
+
     def _choose_deletion(self) -> Deletion:
         if self._ended_at is None:  # the block has not begun, or hangs past `max_hold`
             self.record_failure(self._grant.loss_reason or "interrupted")

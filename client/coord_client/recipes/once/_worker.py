@@ -61,8 +61,7 @@ class Win(NamedTuple):
     read_at: float
     """The event loop's time at `now_ms`."""
     outcome_data: bytes | None
-    """Data of the znode `outcome`; None if it is missing or unreadable. With it, the release takes only one request,
-    which a client that closes directly afterwards has already sent."""
+    """Data of the znode `outcome`; None if it is missing or unreadable. With it, the release takes only one request."""
 
 
 Attempt = Callable[[float], Awaitable[Win | None]]
