@@ -1,6 +1,7 @@
 """The state of periodic jobs, for `coord top` and `coord doctor`. Times are Unix milliseconds on the cluster's clock.
 
-A worker that dies records nothing. Its run shows as a claim without an outcome and without a holder of the lock.
+A worker that dies records nothing. Its run shows as a claim without an outcome and without a holder of the lock,
+and then as `Claim.died` in the next claim.
 """
 
 from contextlib import suppress
@@ -45,7 +46,7 @@ class JobStatus(NamedTuple):
 
     claim: Claim
     outcome: Outcome
-    """The last run that has ended; for a run without a record, `ended_ms` is the time of its claim."""
+    """The last run that has ended; for a run without a record, `ended_ms` is the time of the last claim."""
     running_since_ms: int | None
     """Time at which the holder has asked for the lock; None if the lock is free."""
     next_ms: float
@@ -72,11 +73,12 @@ async def read_job(client: Client, path: str, now_ms: int) -> JobStatus | None:
         return None
 
     is_over = running_since_ms is None and last_stat is not None and last_stat.mzxid == stat.mzxid
-    records_outcome = any(claim.schedule)  # an earlier release stores neither
-    if is_over and records_outcome and claim.run_ms and outcome.claim != claim.last_run:
+    if claim.lacks_outcome(outcome) and (is_over or claim.died):
         failure = "no outcome: its worker died, lost its lock, or could not write"
-        outcome = outcome._replace(failure=failure, worker=claim.worker, ended_ms=claim.run_ms)
-    elif not records_outcome and outcome.claim != claim.last_run:
+        outcome = outcome._replace(
+            failure=failure, worker=claim.worker if is_over else claim.died, ended_ms=claim.run_ms
+        )
+    elif not any(claim.schedule) and outcome.claim != claim.last_run:  # an earlier release has run the job since
         outcome = Outcome()
     return _assess(claim, outcome, running_since_ms, decode_clock(clock_data) or Schedule(), called_ms, now_ms)
 

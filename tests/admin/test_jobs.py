@@ -93,6 +93,26 @@ async def test_run_that_does_not_finish_has_failed(end: str) -> None:
     assert (job.problems, job.outcome.worker, job.running_since_ms) == ((JobProblem.FAILED,), "worker", None)
 
 
+@pytest.mark.parametrize("schedule", [NIGHTLY, DAY.total_seconds()])
+async def test_death_of_a_worker_is_reported_until_a_run_succeeds(schedule: str | float) -> None:
+    async with open_scene() as scene:
+        with suppress(LockLost):
+            async with scene.worker.once_per(PATH, schedule):
+                scene.world.partition({"worker"}, {1})
+                await trio.sleep(10)
+        await trio.sleep(5)
+
+        seen = []
+        for _ in range(2):
+            await scene.world.jump_clock(DAY)
+            async with scene.operator.once_per(PATH, schedule):
+                seen.append(await scene.read())
+            seen.append(await scene.read())
+
+    assert [job.problems for job in seen] == [(JobProblem.FAILED,), (), (), ()]
+    assert seen[0].outcome.worker == "worker"
+
+
 async def test_max_hold_frees_the_lock_of_a_run_that_hangs() -> None:
     async def hang() -> None:
         async with scene.worker.once_per(PATH, NIGHTLY, max_hold=2):

@@ -56,14 +56,20 @@ class Claim(NamedTuple):
     """Start of the claimed period, or the claimed tick."""
     gap_ms: int = 0
     """Time from the previous claim to this claim of a period; 0 if there was none."""
+    died: str = ""
+    """Worker of the previous run, if that has recorded no outcome."""
     write: object = None
     """The znode's czxid and version after this claim was written. They differ in a copy."""
 
     run_ms: int = 0
     """Time of the claim; 0 before the first run. It is derived from `last_run`, and not stored."""
 
+    def lacks_outcome(self, last: "Outcome") -> bool:
+        """Return whether this claim's run has yet to record an outcome. An earlier release's run never does."""
+        return any(self.schedule) and bool(self.run_ms) and last.claim != self.last_run
+
     def encode(self) -> bytes:
-        optional = {"tick_ms": self.tick_ms, "first_call_ms": self.first_call_ms, "gap_ms": self.gap_ms}
+        optional = {name: getattr(self, name) for name in ("tick_ms", "first_call_ms", "gap_ms", "died")}
         fields = {"last_run": self.last_run, "worker": self.worker, **self.schedule.to_fields()}
         fields |= {name: value for name, value in optional.items() if value}
         return json.dumps(fields | {"write": self.write, "period_start_ms": self.period_start_ms}).encode()
@@ -90,6 +96,7 @@ class Claim(NamedTuple):
             first_call_ms=_get_ms(fields, "first_call_ms"),
             period_start_ms=fields["period_start_ms"],
             gap_ms=_get_ms(fields, "gap_ms"),
+            died=_get_text(fields, "died"),
             write=fields.get("write"),
             run_ms=run_ms,
         )

@@ -15,7 +15,7 @@ from coord_client._runtime.logs import log
 from coord_client._runtime.retry import retry_forever
 from coord_client.recipes._common.contender import EXCLUSIVE, OwnContender
 from coord_client.recipes._common.recovery import retry_until_there_is_room
-from coord_client.recipes.once._records import CLOCK, LOCK, OUTCOME, Claim, Schedule, encode_clock
+from coord_client.recipes.once._records import CLOCK, LOCK, OUTCOME, Claim, Outcome, Schedule, encode_clock
 from coord_protocol.errors import BadVersion, ClusterReset, NoAuth, NoNode, QuotaExceeded, SessionExpired
 from coord_protocol.locks import Mark
 from coord_protocol.paths import join
@@ -143,6 +143,9 @@ class Worker:
     async def claim(self, claim: Claim, reading: Reading, scheduled_at: datetime) -> Win | None:
         """Store a new claim while this worker holds the lock. Return None if that fails, or the worker is stopping."""
         outcome_data = await self.read_outcome()
+        previous = reading.claim
+        has_died = previous.lacks_outcome(Outcome.decode(outcome_data or b"") or Outcome())
+        claim = claim._replace(died=previous.worker if has_died else "")
         if self.is_stopping or not await self.write(claim, reading, Check(self.contender.path)):
             return None
         return Win(scheduled_at, claim.last_run, reading.now_ms, reading.read_at, outcome_data)
