@@ -304,8 +304,16 @@ async def test_copy_of_a_job_keeps_its_period() -> None:
 
 @pytest.mark.parametrize(
     ("hours", "warnings"),
-    [([0, 0.01, 24, 24.01], 0), ([0, 24, 34, 48, 58], 0), (range(0, 72, 2), 0), ([0, 24, 40, 48], 1), ([0, 8], 1)],
-    ids=["two machines", "a late machine", "a worker that polls", "a run by hand", "a first run by hand"],
+    [
+        pytest.param([0, 0.01, 24, 24.01], 0, id="two machines"),
+        pytest.param([0, 24, 34, 48, 58], 0, id="a late machine"),
+        pytest.param(range(0, 72, 2), 0, id="a worker that polls"),
+        pytest.param([0, 16, *range(40, 120, 8)], 0, id="three starts in each period"),
+        pytest.param([4 * n + 0.01 * (n in (0, 9)) for n in range(14)], 0, id="six starts with uneven delays"),
+        pytest.param([0, 24, 40, 48], 1, id="a run by hand"),
+        pytest.param([0, 24, 44, 48, 48.01], 1, id="a run by hand in the evening"),
+        pytest.param([0, 8], 1, id="a first run by hand"),
+    ],
 )
 async def test_only_an_unexplained_skip_is_logged(hours: Any, warnings: int, caplog: pytest.LogCaptureFixture) -> None:
     async with world_at(TICK) as (world, client):

@@ -15,7 +15,7 @@ async def try_period(worker: Worker, until: float) -> Win | None:
     reading, last = await _read_period(worker)
     if reading.now_ms < last.end_ms:
         interval_ms = worker.schedule.interval_ms
-        if not is_skip_ordinary(reading.claim, interval_ms, now_ms=reading.now_ms, silence_ms=reading.silence_ms):
+        if not is_skip_ordinary(reading.claim, interval_ms, silence_ms=reading.silence_ms):
             message = "skipped: the period of the run at %s lasts until %s; for a run at each start, use --cron"
             warn(worker.path, message, format_time(reading.claim.run_ms), format_time(last.end_ms))
         return None
@@ -75,5 +75,6 @@ async def _claim(worker: Worker, reading: Reading, last: Period) -> Win | None:
         schedule=worker.schedule,
         period_start_ms=start_ms,
         gap_ms=max(now_ms - reading.claim.run_ms, 0) if reading.claim.run_ms else 0,
+        silence_ms=max(reading.silence_ms, 0),
     )
     return await worker.claim(claim, reading, printable_time(now_ms))

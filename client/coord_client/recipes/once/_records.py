@@ -56,6 +56,8 @@ class Claim(NamedTuple):
     """Start of the claimed period, or the claimed tick."""
     gap_ms: int = 0
     """Time from the previous claim to this claim of a period; 0 if there was none."""
+    silence_ms: int = 0
+    """Time from the previous call to this claim of a period; 0 if it is unknown."""
     died: str = ""
     """Worker of the previous run, if that has recorded no outcome."""
     write: object = None
@@ -69,7 +71,7 @@ class Claim(NamedTuple):
         return any(self.schedule) and bool(self.run_ms) and last.claim != self.last_run
 
     def encode(self) -> bytes:
-        optional = {name: getattr(self, name) for name in ("tick_ms", "first_call_ms", "gap_ms", "died")}
+        optional = {name: getattr(self, name) for name in ("tick_ms", "first_call_ms", "gap_ms", "silence_ms", "died")}
         fields = {"last_run": self.last_run, "worker": self.worker, **self.schedule.to_fields()}
         fields |= {name: value for name, value in optional.items() if value}
         return json.dumps(fields | {"write": self.write, "period_start_ms": self.period_start_ms}).encode()
@@ -96,6 +98,7 @@ class Claim(NamedTuple):
             first_call_ms=_get_ms(fields, "first_call_ms"),
             period_start_ms=fields["period_start_ms"],
             gap_ms=_get_ms(fields, "gap_ms"),
+            silence_ms=_get_ms(fields, "silence_ms"),
             died=_get_text(fields, "died"),
             write=fields.get("write"),
             run_ms=run_ms,

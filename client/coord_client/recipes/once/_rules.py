@@ -88,11 +88,13 @@ def find_period(stored: Claim, stat: Stat, interval_ms: int, *, silence_ms: int)
     return Period(start_ms, start_ms + length_ms)
 
 
-def is_skip_ordinary(stored: Claim, interval_ms: int, *, now_ms: int, silence_ms: int) -> bool:
+def is_skip_ordinary(stored: Claim, interval_ms: int, *, silence_ms: int) -> bool:
     """Return whether the last run explains why a call is skipped. Otherwise a scheduled start probably gets no run."""
+    # Unlike a run by hand, a scheduler's run keeps the rhythm. Late schedulers and further starts may follow it.
+    if abs(stored.gap_ms - interval_ms) <= interval_ms // 10:
+        return silence_ms < interval_ms * 2 // 3
+    # The last run came alone, between two scheduled starts.
+    if stored.silence_ms and abs(stored.silence_ms + silence_ms - interval_ms) <= interval_ms // 100:
+        return False
     # The calls for one scheduled start come close together, and so do the calls of a worker that polls.
-    if silence_ms < interval_ms // 4:
-        return True
-    # A scheduler may be later than that. Unlike a run by hand, the run that it follows has kept the rhythm.
-    has_kept_rhythm = abs(stored.gap_ms - interval_ms) <= interval_ms // 10
-    return has_kept_rhythm and now_ms - stored.run_ms < interval_ms // 2
+    return silence_ms < interval_ms // 4
