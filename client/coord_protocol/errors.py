@@ -478,8 +478,9 @@ _RARE_SUMMARIES: Final = {
     Code.NO_CHILDREN_FOR_EPHEMERALS: "an ephemeral znode cannot have children",
     Code.INVALID_CALLBACK: "invalid callback",
     Code.INVALID_ACL: (
-        "invalid ACL: it is empty, has a scheme or id unknown to the server, or says `auth` on a connection without an "
-        "identity (give one when connecting, such as digest:user:password)"
+        "invalid ACL: it is empty, has a scheme or id unknown to the server, mixes INHERITED_ACL with other entries, "
+        "or says `auth` on a connection without an identity (give one such as digest:user:password when connecting; a "
+        "nested command gets its caller's default ACL, but a login only from a profile or COORD_AUTH)"
     ),
     Code.EPHEMERAL_ON_LOCAL_SESSION: "a local session cannot own ephemeral znodes",
     Code.NO_WATCHER: "no such watch",

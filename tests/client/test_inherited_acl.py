@@ -12,7 +12,7 @@ from coord.core.state.znodes.acl import digest_of
 from coord_client import ACL, CREATOR_ALL_ACL, INHERITED_ACL, OPEN_ACL_UNSAFE, READ_ACL_UNSAFE, Client, Create
 from coord_client._connecting import open_client
 from coord_client._session import connection
-from coord_protocol.errors import NoAuth
+from coord_protocol.errors import NoAuth, NodeExists
 from coord_protocol.extensions import GAPS_VERSION
 from coord_protocol.records import Permission, encode_acls
 from coord_protocol.requests import OpCode
@@ -181,3 +181,19 @@ async def test_data_that_looks_like_the_inherited_acl_reaches_zookeeper_unchange
         await ann.transaction(Create("/b", data))
 
         assert server.znodes["/a"].data == server.znodes["/b"].data == data
+
+
+@on_both_backends
+async def test_a_put_that_names_the_inherited_acl_refuses_an_open_znode_below_a_protected_parent() -> None:
+    server = InlineServer()
+    async with log_in(server, "ann") as ann:
+        await ann.create("/payroll", acl=CREATOR_ALL_ACL)
+        await ann.create("/payroll/placeholder", acl=OPEN_ACL_UNSAFE)
+
+        with pytest.raises(NodeExists):
+            await ann.put("/payroll/placeholder", b"secret", acl=ann.default_acl)
+        assert (await ann.get("/payroll/placeholder")).data == b""
+
+        for path in "/payroll/new", "/payroll/new", "/open", "/open":
+            await ann.put(path, b"secret", acl=INHERITED_ACL)
+        assert (await ann.get_acl("/payroll/new"))[0] == (await ann.get_acl("/payroll"))[0]

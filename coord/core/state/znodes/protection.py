@@ -3,18 +3,21 @@
 from coord.core.state.log.command_bodies import PutProtected, requested_acl
 from coord.core.state.log.commands import PERSISTENT
 from coord.core.state.outcomes import Created
-from coord.core.state.znodes.acl import WRITE, fix_up, permits
+from coord.core.state.znodes.acl import WRITE, permits
 from coord.core.state.znodes.transaction import Transaction
 from coord.core.state.znodes.znode import Znode
+from coord.core.state.znodes.znode_operations import choose_acl
 from coord_protocol.acls import is_within_acl
 from coord_protocol.errors import Code
+from coord_protocol.paths import parent_of
 
 
 def put_protected(transaction: Transaction, body: PutProtected) -> Znode | Code:
     """Apply putProtected: see `PutProtectedRequest`."""
     identities = transaction.session.identities
     transaction.tree.indexes.note_access(body.path)
-    acl = fix_up(requested_acl(body.acl), identities)
+    requested = requested_acl(body.acl)
+    acl = choose_acl(transaction.tree, transaction.session, parent_of(body.path), requested)
     if acl is None:
         return Code.INVALID_ACL
 
@@ -25,7 +28,6 @@ def put_protected(transaction: Transaction, body: PutProtected) -> Znode | Code:
         if not is_within_acl(old.acl, acl):
             return Code.BAD_VERSION
 
-    requested = requested_acl(body.acl)
     if body.ttl_ms:
         return transaction.put_ttl(body.path, body.data, requested, body.ttl_ms)
     if old is not None:

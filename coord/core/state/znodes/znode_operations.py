@@ -93,7 +93,7 @@ def create(
         return Code.BAD_ARGUMENTS
     parent_path = before_slash or "/"
     if acl is not OPEN:
-        fixed = _choose_acl(tree, session, parent_path, acl)
+        fixed = choose_acl(tree, session, parent_path, acl)
         if fixed is None:
             return Code.INVALID_ACL
         acl = fixed
@@ -148,7 +148,7 @@ def create(
     return Created(path, znode)
 
 
-def _choose_acl(tree: Tree, session: Session, parent_path: str, requested: Acl) -> Acl | None:
+def choose_acl(tree: Tree, session: Session, parent_path: str, requested: Acl) -> Acl | None:
     """Return the ACL that a child of `parent_path` gets if a session requests `requested`; None if that is invalid."""
     if requested is not INHERITED_ACL or tree.feature_levels.active < PROTECTION_LEVEL:
         return fix_up(requested, session.identities)
@@ -271,7 +271,7 @@ def set_acl(tree: Tree, leases: Leases, session: Session, path: str, acl: Acl, v
     old = znodes.get(path)
     if old is None and not is_valid_path(path):
         return Code.BAD_ARGUMENTS
-    fixed = _choose_acl(tree, session, parent_of(path), acl)
+    fixed = choose_acl(tree, session, parent_of(path), acl)
     if fixed is None:
         return Code.INVALID_ACL
     if old is None:
