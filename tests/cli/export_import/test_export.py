@@ -309,3 +309,14 @@ def test_import_with_a_chroot_says_where_it_writes(coord_address: str) -> None:
     assert "into /app/app, because of the chroot /app; to import it into /app, give the PATH /" in doubled.stderr
     assert "writes to /app;" in load(inside, {"/a": "1"}, "/", "--dry-run").stderr
     assert "writes to /app/app;" in load(inside, {"/a": "1"}, "/app", "--dry-run").stderr
+
+
+@pytest.mark.parametrize("shell", ["coord"], indirect=True)
+def test_appended_item_stays_open_although_its_old_name_is_in_use(shell: Shell, client: Client) -> None:
+    queue = {"/items": {"data": "", "acl": ["auth::cdrwa", "world:anyone:r"]}, "/items/item-100-0000000000": "job"}
+    load(shell, queue)
+
+    assert load(shell, queue, "--live").code == 0
+
+    acls = [client.get_acl(f"/app/items/{name}")[0] for name in client.get_children("/app/items")]
+    assert [tuple(acl) for acl in acls] == [OPEN_ACL_UNSAFE] * 2

@@ -6,10 +6,10 @@ from typing import Any, Final
 import pytest
 
 from coord.admin import Admin
-from coord_client import ACL
+from coord_client import ACL, CREATOR_ALL_ACL, OPEN_ACL_UNSAFE
 from coord_client.sync import Client
 from tests.cli.commands import Ended, Shell
-from tests.cli.export_import.loading import file_of
+from tests.cli.export_import.loading import ANN, file_of
 from tests.operating import operate
 
 pytestmark = pytest.mark.e2e
@@ -125,3 +125,16 @@ def test_zookeeper_takes_a_file_only_without_its_policies(shell: Shell, client: 
     assert load_policies(shell, {"/": LINEARIZABLE}, {}).code == 1
     assert client.exists("/app") is None
     assert load_policies(shell, {"/": LINEARIZABLE}, {}, "--no-policies").code == 0
+
+
+@on_coord
+def test_open_crdt_subtree_below_a_protected_parent_stays_open(shell: Shell, client: Client) -> None:
+    client.create("/app", acl=CREATOR_ALL_ACL)
+    client.create("/app/hits", acl=OPEN_ACL_UNSAFE)
+    operate(client, Admin.set_policy, "/app/hits", COUNTER)
+    client.crdt.counter("/app/hits/home").add(1)
+    exported = shell.ask("export", "/app", COORD_AUTH=ANN)
+
+    assert shell.ask("import", "-", "/copy", stdin=exported.stdout, COORD_AUTH=ANN).code == 0
+
+    assert shell.ask("export", "/copy", COORD_AUTH=ANN).document["znodes"] == exported.document["znodes"]
