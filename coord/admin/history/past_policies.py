@@ -1,6 +1,7 @@
 """Read the policies of a subtree as they were at one moment. Policy znodes are outside of every chroot."""
 
 from coord.admin.history.pages import HistoryReader, Selection
+from coord.admin.history.point_in_time import require_complete
 from coord.admin.history.results import Moment, PastChange
 from coord.admin.policies import read_related_policies
 from coord_client import Client
@@ -12,7 +13,7 @@ from coord_protocol.records import EventType
 
 
 async def read_past_policies(client: Client, server_path: str, at: Moment) -> dict[str, Policy]:
-    """Return the result of `read_related_policies` at the moment `at`, which the history must still cover."""
+    """Return the result of `read_related_policies` at the moment `at`. Raises `HistoryCompacted` and `NoAuth`."""
     policies = await read_related_policies(client.session, server_path)
     outermost = subtrees_containing(server_path, depth=1)
     if not outermost:  # the path is too long to have a policy
@@ -31,5 +32,6 @@ async def read_past_policies(client: Client, server_path: str, at: Moment) -> di
     reader = HistoryReader(client, chroot=Chroot())
     moment = await reader.resolve_bound("/", "at", at)
     selection = Selection(policy_path(outermost[0]), HistoryScope.SUBTREE)
-    await reader.read(selection, undo, newest=client.session.lineage.zxid, since=moment)
+    coverage = await reader.read(selection, undo, newest=client.session.lineage.zxid, since=moment)
+    require_complete(server_path, coverage)
     return policies

@@ -90,10 +90,11 @@ class _Rewind:
 
     async def _read(self, take: Callable[[PastChange], object], newest: int, since: Bound) -> None:
         coverage = await self._reader.read(self._selection, take, newest=newest, since=since)
-        _require_complete(self._selection.path, coverage)
+        require_complete(self._selection.path, coverage)
 
 
-def _require_complete(path: str, coverage: Coverage) -> None:
+def require_complete(path: str, coverage: Coverage) -> None:
+    """Raise `HistoryCompacted` or `NoAuth` if a read of the history has missed changes."""
     if gap := coverage.gap:
         begin = f"zxid {gap.zxid}, {gap.time.isoformat(timespec='milliseconds')}"
         if gap.is_clock_jump:

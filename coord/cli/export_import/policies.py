@@ -23,6 +23,8 @@ from coord_protocol.policies import Policy, explain_refusal, policy_path
 from coord_protocol.requests import ANY_VERSION, CheckVersionRequest, CreateMode, CreateRequest, OpCode, SetDataRequest
 
 _REMEDY: Final = "--no-policies leaves the file's policies out"
+_NOT_PERMITTED: Final = "that needs the permission `a`, and an operator if the root is closed"
+_HIDDEN: Final = "an ACL hides its policies; use the operator's profile, or add --no-policies to leave them out"
 
 _NO_SUCH_VERSION: Final = -2
 
@@ -54,7 +56,7 @@ async def read_exported_policies(client: Client, root: str, at: Moment | None) -
         else:
             related = await read_past_policies(client, server_root, at)
     except NoAuth:
-        raise NoAuth(root, "an ACL hides the znodes of its policies; --no-policies leaves policies out") from None
+        raise NoAuth(root, _HIDDEN) from None
 
     if applied := find_applied_policy(related, server_root):
         related[server_root] = applied
@@ -76,7 +78,10 @@ async def plan_policies(client: Client, root: str, desired: Mapping[str, Policy]
     if not session.has_extensions:
         raise Failure(f"{min(desired)}: has a policy in the file, and ZooKeeper has none; {_REMEDY}", ExitCode.NO)
 
-    policies = await read_related_policies(session, session.chroot.to_server(root))
+    try:
+        policies = await read_related_policies(session, session.chroot.to_server(root))
+    except NoAuth:
+        raise NoAuth(root, _HIDDEN) from None
     changed = []
     for path in sorted(desired, key=tree_order):
         subtree = session.chroot.to_server(path)
@@ -136,9 +141,9 @@ async def _try_out(client: Client, change: PolicyChange) -> None:
     except NoNode:
         if change.is_crdt and await client.exists(change.path) is None:
             return  # the import creates the root
-        problem = "that needs the permission `a`"
+        problem = _NOT_PERMITTED
     except NoAuth:
-        problem = "that needs the permission `a`"
+        problem = _NOT_PERMITTED
     except (BadArguments, NotEmpty) as error:
         problem = explain_refusal(error.code, znode)
     raise _build_refusal(change.path, change.policy, problem)

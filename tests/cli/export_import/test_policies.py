@@ -7,7 +7,8 @@ import pytest
 
 from coord.admin import Admin
 from coord_client import ACL, CREATOR_ALL_ACL, OPEN_ACL_UNSAFE
-from coord_client.sync import Client
+from coord_client.sync import Client, connect
+from coord_protocol.policies import POLICY_PATH
 from tests.cli.commands import Ended, Shell
 from tests.cli.export_import.loading import ANN, file_of
 from tests.operating import operate
@@ -138,3 +139,17 @@ def test_open_crdt_subtree_below_a_protected_parent_stays_open(shell: Shell, cli
     assert shell.ask("import", "-", "/copy", stdin=exported.stdout, COORD_AUTH=ANN).code == 0
 
     assert shell.ask("export", "/copy", COORD_AUTH=ANN).document["znodes"] == exported.document["znodes"]
+
+
+@on_coord
+def test_hidden_policy_fails_a_copy_even_after_it_was_cleared(shell: Shell, client: Client, coord_address: str) -> None:
+    operate(client, Admin.set_policy, "/app", LINEARIZABLE)
+    with connect(coord_address, auth=[("digest", "ann:a")]) as root:
+        root.set_acl(f"{POLICY_PATH}{shell.servers.removeprefix(coord_address)}/app", CREATOR_ALL_ACL)
+    before = str(client.put("/app", b"").mzxid)
+    refusals = [shell.ask("export", "/app"), load_policies(shell, {"/": LINEARIZABLE}, {})]
+    operate(client, Admin.clear_policy, "/app")
+    refusals.append(shell.ask("export", "/app", "--at", before))
+
+    assert [(each.code, "--no-policies" in each.stderr) for each in refusals] == [(4, True)] * 3
+    assert shell.ask("export", "/app", "--at", before, "--no-policies").code == 0
