@@ -37,21 +37,21 @@ class GetZnodeResponse(Record):
     timers: Timers
 
 
-class DeletedTimers(Record):
-    """The `timers` of a deleted znode. `index` is the position of its deletion among the changes of a page."""
+class OldTimers(Record):
+    """The `timers` of a znode before a change. `index` is the position of that change among the changes of a page."""
 
     index: int32
     timers: Timers
 
 
 class HistoryPage2(Record):
-    """A `page` of past changes, and the timers of the znodes that these changes have deleted.
+    """A `page` of past changes, and the old timers of each znode that a change has deleted or given another TTL.
 
-    `deleted` lacks the znodes that were deleted before the cluster's feature level 3, whose timers are unknown.
+    `old_timers` lacks the changes before the cluster's feature level 3, which did not record them.
     """
 
     page: HistoryPage
-    deleted: list[DeletedTimers]
+    old_timers: list[OldTimers]
 
 
 class SetDueRequest(Record):

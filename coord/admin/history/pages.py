@@ -236,9 +236,9 @@ class HistoryReader:
             request = Request(OpCode.READ_HISTORY2, record.encode(), record.path, is_repeatable=True)
             if body := await call_if_known(self._session, request):
                 reply = HistoryPage2.decode(body)
-                for deleted in reply.deleted:
-                    change = reply.page.changes[deleted.index]
-                    self.timers[self._chroot.to_client(change.path), change.old_znode[0].stat.czxid] = deleted.timers
+                for old in reply.old_timers:  # the oldest change comes last, so its timers stay
+                    change = reply.page.changes[old.index]
+                    self.timers[self._chroot.to_client(change.path), change.old_znode[0].stat.czxid] = old.timers
                 return reply.page
 
         request = Request(OpCode.READ_HISTORY, record.encode(), record.path, is_repeatable=True)

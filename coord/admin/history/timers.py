@@ -1,4 +1,4 @@
-"""Collect the TTLs and delays of the znodes that a scan has read, or whose deletions were read from the history."""
+"""Collect the TTLs and delays of the znodes that a scan has read, or whose changes were read from the history."""
 
 from contextlib import suppress
 from typing import Final

@@ -179,3 +179,21 @@ def test_earlier_release_shows_the_timers_of_present_znodes(
     assert "due" in present.document["znodes"][ITEM]
     assert past.document["znodes"]["/alive"] == {"data": "ok"}
     assert "/app/alive" in past.stderr
+
+
+@on_coord
+def test_export_of_a_past_moment_has_the_ttls_of_that_moment(shell: Shell, client: Client) -> None:
+    client.counter("/app/permanent").add(1)
+    client.counter("/app/deleted").add(1)
+    client.counter("/app/expiring", ttl=600).add(1)
+    before = fill(client)
+    original = shell.ask("export", "/app")
+
+    for ttl in (60, 120):
+        client.counter("/app/permanent", ttl=ttl).add(1)
+        client.counter("/app/deleted", ttl=ttl).add(1)
+        client.put("/app/alive", b"ok", ttl=ttl)
+    client.counter("/app/expiring", ttl=None).add(1)
+    client.delete("/app/deleted")
+
+    assert shell.ask("export", "/app", "--at", str(before)).text == original.text

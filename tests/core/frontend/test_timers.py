@@ -4,7 +4,7 @@ from typing import Final
 
 import pytest
 
-from coord.core.state.history.changes import TimedDeletion
+from coord.core.state.history.changes import TimedChange
 from coord.core.state.log.feature_levels import TIMERS_LEVEL
 from coord.core.state.queues.due_times import find_due_time
 from coord.core.state.znodes.acl import OPEN
@@ -41,7 +41,7 @@ def read_deleted(user: User) -> dict[str, Timers]:
     found = {}
     for _ in range(100):
         reply = user.client.call(OpCode.READ_HISTORY2, request, HistoryPage2)
-        found |= {reply.page.changes[deleted.index].path: deleted.timers for deleted in reply.deleted}
+        found |= {reply.page.changes[old.index].path: old.timers for old in reply.old_timers}
         if not reply.page.has_more:
             return found
         request.before = reply.page.before
@@ -89,9 +89,7 @@ def test_file_of_the_history_has_the_timers_of_deleted_znodes() -> None:
     end_file(world)
     user.count("/other", 300)
 
-    assert not any(
-        isinstance(row, TimedDeletion) for each in world.leader.machine.history.segments for row in each.rows
-    )
+    assert not any(isinstance(row, TimedChange) for each in world.leader.machine.history.segments for row in each.rows)
     assert read_deleted(user) == timers
     assert timers["/q/alive"] == Timers(DAY_MS, 0)
 

@@ -26,7 +26,7 @@ from coord.core.frontend.request import BODY, Caller, RequestRefused
 from coord.core.limits import Limit
 from coord.core.state.cluster.gaps import is_skipped
 from coord.core.state.history.change_history import FileRead
-from coord.core.state.history.changes import HistorySegment, Position, RecordedChange, TimedDeletion
+from coord.core.state.history.changes import HistorySegment, Position, RecordedChange, TimedChange
 from coord.core.state.history.files import FileHead
 from coord.core.state.machine import Machine
 from coord.core.state.restore import restored_at
@@ -51,7 +51,7 @@ from coord_protocol.extensions import (
 )
 from coord_protocol.paths import is_valid_path, join, parent_of
 from coord_protocol.records import EventType
-from coord_protocol.timers import DeletedTimers, HistoryPage2, Timers
+from coord_protocol.timers import HistoryPage2, OldTimers, Timers
 
 MAX_PAGE_WORK: Final[Annotated[int, Limit(smallest=30)]] = 20_000
 """Work at which a page ends: a few milliseconds. A unit of work is one comparison of paths, or one ACL entry."""
@@ -381,7 +381,7 @@ class ChangesHandler:
             is_filtered=False,
         )
 
-        reply = HistoryPage2(page, deleted=[])
+        reply = HistoryPage2(page, old_timers=[])
         reached = _add_history(reply, selection, caller, request, segments)
         if reached is not None and reached > Position(request.since_zxid):
             page.before, page.skip = reached
@@ -482,8 +482,8 @@ def _add_history(
             if is_too_new or (request.only_ephemeral and change.owner is None):
                 continue
             if selection.may_see(change):
-                if isinstance(change, TimedDeletion):
-                    reply.deleted.append(DeletedTimers(len(page.changes), Timers(change.ttl_ms, change.due_ms)))
+                if isinstance(change, TimedChange):
+                    reply.old_timers.append(OldTimers(len(page.changes), Timers(change.ttl_ms, change.due_ms)))
                 page.changes.append(_build_record(change, selection, caller, request.max_data_bytes))
             else:
                 page.is_filtered = True

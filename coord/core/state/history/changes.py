@@ -122,10 +122,10 @@ class RecordedChange(msgspec.Struct, array_like=True, gc=False, tag_field="row",
         return ZnodeVersion(value, stat._replace(data_length=data) if isinstance(data, int) else stat)
 
 
-class TimedDeletion(RecordedChange, tag=2):
-    """A deletion with the znode's timers (`coord_protocol.timers.Timers`).
+class TimedChange(RecordedChange, tag=2):
+    """A deletion, or a write that changes a TTL, with the znode's old timers (`coord_protocol.timers.Timers`).
 
-    Below `TIMERS_LEVEL`, a deletion is a plain `RecordedChange`, because an earlier release may have to read it.
+    Below `TIMERS_LEVEL`, such a change is a plain `RecordedChange`, because an earlier release may have to read it.
     """
 
     ttl_ms: int
@@ -152,7 +152,7 @@ class RepeatedWrite(msgspec.Struct, array_like=True, gc=False, tag_field="row", 
     """Always None: the row at `previous` has the values that this write has replaced."""
 
 
-Row = RecordedChange | TimedDeletion | RepeatedWrite
+Row = RecordedChange | TimedChange | RepeatedWrite
 
 
 @dataclass(slots=True)

@@ -4,7 +4,7 @@ from typing import Final
 
 from msgspec.structs import astuple, replace
 
-from coord.core.state.history.changes import Access, RecordedChange, TimedDeletion
+from coord.core.state.history.changes import Access, RecordedChange, TimedChange
 from coord.core.state.log.feature_levels import TIMERS_LEVEL, FeatureLevels
 from coord.core.state.queues.due_times import find_due_time
 from coord.core.state.sessions.leases import EndReason, Lease, Leases, Session
@@ -93,8 +93,12 @@ class Recorder:
     def _as_deletion(self, change: RecordedChange, old: Znode, reason: DeletionReason) -> RecordedChange:
         change.type = EventType.DELETED
         change.reason = reason
+        return self.with_timers(change, old)
+
+    def with_timers(self, change: RecordedChange, old: Znode) -> RecordedChange:
+        """Add the timers that the znode had before the change."""
         if self._feature_levels.active < TIMERS_LEVEL:
             return change
         due_ms = find_due_time(old, self._tree.clock_ms, self.time_ms, self.jump_zxid)
         fields = (*astuple(change), old.ttl_ms, due_ms)
-        return TimedDeletion(*fields)
+        return TimedChange(*fields)

@@ -69,6 +69,9 @@ class Transaction:
         self._on_commit: list[Call] = []
         """Calls that record the changes, and that fire their watch events with the ACLs at the time of each change."""
 
+        self._last_record = 0
+        """Index in `_on_commit` of the call that records the latest change."""
+
     @property
     def size(self) -> int:
         """Estimate of the work done so far: about the number of changes and checks, plus a share for long data."""
@@ -161,6 +164,8 @@ class Transaction:
         if isinstance(written, Znode):
             written = replace(written, expiry=Expiry(ttl_ms))
             self.tree.znodes[path] = written  # no index depends on the length of a TTL
+            if ttl_ms != old.ttl_ms:
+                self._record_old_timers(old)
         return written
 
     def raise_sequence(self, path: str, creates: int) -> Code | None:
@@ -215,11 +220,12 @@ class Transaction:
         self._on_deleted(path, znode, parent_path, parent, order)
 
     def set_ttl(self, path: str, ttl_ms: int) -> None:
-        """Give an existing znode a TTL that begins now, or make it persistent if `ttl_ms` is 0."""
+        """Give the znode that was just written a TTL that begins now, or make it persistent if `ttl_ms` is 0."""
         tree = self.tree
         old = tree.znodes[path]
         tree.replace_expiry(path, replace(old, expiry=Expiry(ttl_ms), renewed_ms=tree.clock_ms if ttl_ms else 0))
         self._on_revert.append((tree.replace_expiry, (path, old)))
+        self._record_old_timers(old)
 
     def set_queue_fields(self, path: str, attempts: int, due_ms: int, availability: int) -> None:
         """Set the three `Znode` fields that only queue items and their claims use. Clients see no change of the
@@ -261,4 +267,10 @@ class Transaction:
 
     def _record(self, change: RecordedChange) -> None:
         """Let a change enter the history if the transaction is committed."""
+        self._last_record = len(self._on_commit)
         self._on_commit.append((self._history.record, (change,)))
+
+    def _record_old_timers(self, old: Znode) -> None:
+        """Add the timers of `old` to the latest change, which is the write that comes with a new TTL."""
+        record, (change,) = self._on_commit[self._last_record]
+        self._on_commit[self._last_record] = record, (self._recorder.with_timers(change, old),)
