@@ -116,8 +116,9 @@ def test_delay_that_has_ended_is_no_delay(shell: Shell) -> None:
 def test_existing_znode_gets_the_ttl_of_the_file_or_keeps_its_own(shell: Shell) -> None:
     load(shell, {"/a": {"data": None, "ttl": 600}, "/b": {"data": "", "ttl": 600}})
 
-    assert load(shell, {"/a": {"data": None, "ttl": 900}, "/b": "new"}).code == 0
+    imported = load(shell, {"/a": {"data": None, "ttl": 900}, "/b": "new"})
 
+    assert (imported.code, "/app/a" in imported.stderr, "/app/b" in imported.stderr) == (0, False, True)
     assert znodes_of(shell) == {"/": {"data": ""}, "/a": {"data": None, "ttl": 900}, "/b": {"data": "new", "ttl": 600}}
 
 
