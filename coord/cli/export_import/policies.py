@@ -24,7 +24,7 @@ from coord_protocol.requests import ANY_VERSION, CheckVersionRequest, CreateMode
 
 _REMEDY: Final = "--no-policies leaves the file's policies out"
 _NOT_PERMITTED: Final = "that needs the permission `a`, and an operator if the root is closed"
-_HIDDEN: Final = "an ACL hides its policies; use the operator's profile, or add --no-policies to leave them out"
+_HIDDEN: Final = "it hides the subtree's policies, which --no-policies leaves out"
 
 _NO_SUCH_VERSION: Final = -2
 
