@@ -3,15 +3,22 @@
 from __future__ import annotations
 
 import dataclasses
-from collections import deque
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from functools import lru_cache
-from types import FunctionType
+from collections import Counter, OrderedDict, defaultdict, deque
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping
+from datetime import timedelta
+from decimal import Decimal
+from enum import Enum, EnumType
+from functools import lru_cache, partial
+from inspect import getclosurevars
+from types import BuiltinMethodType, CodeType, FunctionType, NoneType
 from typing import Any, Final, NamedTuple, get_origin
 
 MAX_CACHED_CLASSES: Final = 1024  # a program that creates classes at run time must not leak them
 
-_EMPTY_FACTORIES: Final = (list, tuple, set, frozenset, deque, dict, str, bytes, int, float, bool)
+_VALUE_TYPES: Final = (
+    *(list, tuple, set, frozenset, deque, dict, Counter, OrderedDict, defaultdict),
+    *(str, bytes, int, float, bool, Decimal, timedelta),
+)
 _JSON_CONTAINERS: Final = (dict, list)
 
 
@@ -134,7 +141,7 @@ def _is_default(field: Field, part: object) -> bool:
     factory = field.factory
     if factory is None:
         return (part == field.default) is True  # an array compares by element
-    if (get_origin(factory) or factory) in _EMPTY_FACTORIES or _returns_literal(factory):
+    if isinstance(factory, Hashable) and _is_constant(factory):
         return (part == factory()) is True
     if factory is not type(part):
         return False
@@ -142,9 +149,38 @@ def _is_default(field: Field, part: object) -> bool:
     return bool(fields) and all(_is_default(inner, getattr(part, inner.attribute, None)) for inner in fields)
 
 
-def _returns_literal(factory: object) -> bool:
-    """Return whether a factory is a function such as `lambda: ["mail"]`, which uses no name and has no side effect."""
+@lru_cache(maxsize=MAX_CACHED_CLASSES)
+def _is_constant(factory: Any) -> bool:
+    """Return whether a factory always gives the same value, and has no side effect. It is not called to find out.
+
+    >>> [_is_constant(factory) for factory in (Decimal, ["a"].copy, lambda: deque(maxlen=3), lambda: input())]
+    [True, True, True, False]
+    """
+    if isinstance(factory, partial):
+        return _is_constant(factory.func) and all(map(_is_data, (*factory.args, *factory.keywords.values())))
+    if isinstance(factory, BuiltinMethodType):
+        return factory.__name__ == "copy" and _is_data(factory.__self__)
     if not isinstance(factory, FunctionType):
-        return False
+        return (get_origin(factory) or factory) in _VALUE_TYPES
+
     code = factory.__code__
-    return not (code.co_names or code.co_freevars or code.co_argcount)
+    if code.co_argcount or any(isinstance(constant, CodeType) for constant in code.co_consts):
+        return False
+    if not code.co_names and not code.co_freevars:
+        return True
+    if factory.__name__ != "<lambda>":  # another function can assign to its variables
+        return False
+    names = getclosurevars(factory)
+    used = [*names.nonlocals.values(), *names.globals.values(), *names.builtins.values()]
+    attributes = set(code.co_names) - {*names.globals, *names.builtins, "copy"}
+    members = {name for kind in used if isinstance(kind, EnumType) for name in kind.__members__}
+    return attributes <= members and all(map(_is_data, used))
+
+
+def _is_data(used: object) -> bool:
+    """Return whether a factory can use an object and stay constant: it is a plain value, or a class of such values."""
+    if not isinstance(used, type):
+        return isinstance(used, (*_VALUE_TYPES, Enum, NoneType))
+    if fields := find_fields(used).values():
+        return all(field.factory is None or field.factory in _VALUE_TYPES for field in fields)
+    return used in _VALUE_TYPES or isinstance(used, EnumType)

@@ -2,9 +2,11 @@
 
 import json
 import math
+from collections import Counter, deque
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
+from enum import Enum
 from typing import Any
 from uuid import UUID, uuid4
 
@@ -53,6 +55,24 @@ class WithFactories:
     tags: list[str] = field(default_factory=list)
     channels: list[str] = field(default_factory=lambda: ["mail"])
     address: Address = field(default_factory=Address)
+
+
+class Currency(Enum):
+    EUR = "EUR"
+
+
+CHANNELS = ["mail"]
+
+
+@dataclass
+class WithConstants:
+    amount: int
+    listed: list[str] = field(default_factory=lambda: list(CHANNELS))
+    copied: list[str] = field(default_factory=CHANNELS.copy)
+    currencies: list[Currency] = field(default_factory=lambda: [Currency.EUR])
+    address: Address = field(default_factory=lambda: Address("Rome"))
+    times: deque[int] = field(default_factory=lambda: deque(maxlen=3))
+    fees: Counter[str] = field(default_factory=Counter)
 
 
 @dataclass
@@ -116,6 +136,7 @@ async def deliver(kind: Any, value: object, workers_kind: Any, converter: Conver
         (dict[str, int], {"amount": 5, "fee": 1}, Old, "$.fee"),
         (WithFactories, WithFactories(5, channels=[]), Old, "$.channels"),
         (WithFactories, WithFactories(5, address=Address("Rome")), Old, "$.address"),
+        (WithConstants, WithConstants(5, address=Address()), Old, "$.address"),
         (WithId, WithId(5), Old, "$.id"),
         (WithAttrs, WithAttrs(5, is_live=False), Old, "$.is_live"),
         (Model, Model(amount=5, code="JPY"), Aliased, "$.code"),
@@ -137,6 +158,7 @@ async def test_item_whose_value_the_worker_would_drop_is_invalid(
         (Old, Old(5), New, New(5)),
         (Order, Order([New(1), New(2)]), OldOrder, OldOrder([Old(1), Old(2)])),
         (WithFactories, WithFactories(5), Old, Old(5)),
+        (WithConstants, WithConstants(5), Old, Old(5)),
         (WithAttrs, WithAttrs(5), Old, Old(5)),
         (Model, Model(amount=5), Aliased, Aliased(cents=5)),
         (pydantic.RootModel[list[Model]], pydantic.RootModel[list[Model]]([Model(amount=5)]), list[Old], [Old(5)]),
@@ -151,6 +173,20 @@ async def test_item_that_loses_no_marked_value_is_delivered(
     kind: Any, value: object, workers_kind: Any, expected: object
 ) -> None:
     assert await deliver(kind, value, workers_kind) == expected
+
+
+async def test_marking_calls_no_factory_that_has_an_effect() -> None:
+    numbers = [1, 1, 1]
+
+    @dataclass
+    class Numbered:
+        amount: int
+        number: int = field(default_factory=lambda: numbers.pop())  # noqa: PLW0108
+
+    with pytest.raises(InvalidRecord):
+        await deliver(Numbered, Numbered(5), Old)
+
+    assert numbers == [1, 1]
 
 
 async def test_own_converter_that_respells_the_keys_loses_no_value() -> None:
