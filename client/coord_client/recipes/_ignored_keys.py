@@ -27,6 +27,9 @@ validator that respells a large mapping leaves thousands of names unwritten."""
 OPAQUE: Final = "\0opaque"
 """Stands in the `known` JSON for an object that cannot be encoded. All keys of that object count as read."""
 
+_COMMENT_MARKS: Final = ("#", "//", "_")
+"""JSON has no comments, so people turn a key off with such a prefix."""
+
 _NONSENSE: Final = ([["\0"]], False)
 """Two values of which a field rejects or reflects at least one, even if it uses only their truth."""
 
@@ -132,8 +135,14 @@ def _are_ignored(keys: list[_Key], root: Any, read: Read) -> bool:
 
 
 def _fits(key: _Key, field: str, root: Any, read: Read) -> bool:
-    """Return whether `field` accepts the key's value. Otherwise, the key is a field of another release."""
-    key.stored[field] = key.stored[key.name]
+    """Return whether the key's value may be meant for `field`. Otherwise, the key is a field of another release.
+
+    A value with the field's shape counts even if the field rejects it, because one key can have two mistakes.
+    """
+    value = key.stored[key.name]
+    if field in key.known and _shape_of(value) is _shape_of(key.known[field]):
+        return True
+    key.stored[field] = value
     try:
         read(root)
     except Exception:
@@ -141,6 +150,10 @@ def _fits(key: _Key, field: str, root: Any, read: Read) -> bool:
     finally:
         del key.stored[field]
     return True
+
+
+def _shape_of(plain: object) -> type | None:
+    return type(plain) if isinstance(plain, dict | list) else None
 
 
 def is_near_miss(key: str, field: str) -> bool:
@@ -151,6 +164,8 @@ def is_near_miss(key: str, field: str) -> bool:
     >>> [is_near_miss(key, "max_size") for key in ("min_size", "mix_size", "max_size2", "max_size_b", "max_side_s")]
     [False, False, False, False, False]
     """
+    if key.startswith(_COMMENT_MARKS) and not field.startswith(_COMMENT_MARKS):
+        return False
     key_words = _split_words(key)
     field_words = _split_words(field)
     if "".join(key_words) == "".join(field_words):

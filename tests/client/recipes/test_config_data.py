@@ -93,6 +93,7 @@ async def test_client_that_does_not_wait_starts_with_the_default_and_reports_inv
     [
         *(b'{"is_sendig": false}', b'{"isSending": false}', b'{"Limit": 1}', b'{"limti": 1}', b'{"limits": 1}'),
         *(b'{"timeuot_s": 1}', b'{"relays": [{}, {"host_name": "a"}]}', b'{"relay": [{}]}'),
+        *(b'{"isSending": "false"}', b'{"limt": "many"}'),
     ],
 )
 async def test_near_miss_of_an_absent_field_is_invalid(data: bytes) -> None:
@@ -102,7 +103,10 @@ async def test_near_miss_of_an_absent_field_is_invalid(data: bytes) -> None:
 
 @pytest.mark.parametrize(
     "data",
-    [b'{"timeout_ms": 1}', b'{"timeout": 1}', b'{"limit2": 1}', b'{"limit": 5, "limits": 1}', b'{"limits": {"a": 1}}'],
+    [
+        *(b'{"timeout_ms": 1}', b'{"timeout": 1}', b'{"limit2": 1}', b'{"limit": 5, "limits": 1}'),
+        *(b'{"limits": {"a": 1}}', b'{"#limit": 1}', b'{"_limit": 1}'),
+    ],
 )
 async def test_key_of_another_release_is_ignored(data: bytes) -> None:
     assert await start(data) == Settings()
