@@ -45,6 +45,7 @@ _WRITES: Final = frozenset(
         *(OpCode.CREATE, OpCode.CREATE2, OpCode.CREATE_CONTAINER, OpCode.CREATE_TTL, OpCode.CREATE_WITH_LEASE),
         *(OpCode.DELETE, OpCode.SET_DATA, OpCode.SET_ACL, OpCode.MULTI, OpCode.CLAIM, OpCode.CONTEND, OpCode.PUT_TTL),
         OpCode.PUT_PROTECTED,
+        OpCode.PUT_PROTECTED,
     }
 )
 _REVEALING: Final = frozenset({Code.OK, Code.NO_NODE, Code.NODE_EXISTS, Code.BAD_VERSION})

@@ -16,7 +16,7 @@ import trio
 
 from coord.testing.sim.violation import Violation
 from coord_protocol.errors import Code
-from coord_protocol.extensions import AddRequest, EndLeaseRequest, EnsurePathRequest, PutTTLRequest
+from coord_protocol.extensions import AddRequest, EndLeaseRequest, EnsurePathRequest, PutProtectedRequest, PutTTLRequest
 from coord_protocol.jute import Record
 from coord_protocol.leases import (
     ANY_TOKEN,
@@ -188,6 +188,9 @@ class _Writer:
     async def put_ttl(self) -> Write:
         return OpCode.PUT_TTL, PutTTLRequest(self._new_path(), b"", OPEN_ACL_UNSAFE, TTL_MS)
 
+    async def put_protected(self) -> Write:
+        return OpCode.PUT_PROTECTED, PutProtectedRequest(self._new_path(), b"", OPEN_ACL_UNSAFE, TTL_MS)
+
     async def create_ttl(self) -> Write:
         mode = CreateMode.PERSISTENT_WITH_TTL
         return OpCode.CREATE_TTL, CreateTTLRequest(self._new_path(), b"", OPEN_ACL_UNSAFE, mode, TTL_MS)
@@ -259,7 +262,7 @@ class _Writer:
 
 _WITH_PATH: Final = (
     *(_Writer.create, _Writer.create2, _Writer.create_container, _Writer.create_ttl, _Writer.create_with_lease),
-    _Writer.put_ttl,
+    *(_Writer.put_ttl, _Writer.put_protected),
     *(_Writer.delete, _Writer.set_data, _Writer.set_acl, _Writer.multi, _Writer.failing_multi, _Writer.add),
     *(_Writer.create_delayed, _Writer.claim, _Writer.settle),
     *(_Writer.acquire_lease, _Writer.renew_lease, _Writer.release_lease, _Writer.take_over_lease),
