@@ -61,7 +61,7 @@ def test_files_and_directories_get_a_full_sync(syncs: list[tuple[str, int]], tmp
 
 def test_fence_gets_a_full_sync(syncs: list[tuple[str, int]], tmp_path: Path) -> None:
     with FileFence(tmp_path / "fence").admit(1):
-        assert syncs == [("full", (tmp_path / "fence").stat().st_ino)]
+        assert syncs == [("full", path.stat().st_ino) for path in (tmp_path, tmp_path / "fence")]
 
 
 def test_refused_full_sync_is_replaced_with_one_warning(
@@ -184,4 +184,4 @@ def test_fence_uses_fsync_if_full_sync_is_refused(
     monkeypatch.setattr(fcntl, "fcntl", failing(errno.ENOTSUP))
 
     with FileFence(tmp_path / "fence").admit(1):
-        assert syncs == [("plain", (tmp_path / "fence").stat().st_ino)]
+        assert syncs == [("plain", path.stat().st_ino) for path in (tmp_path, tmp_path / "fence")]

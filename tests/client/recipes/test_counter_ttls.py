@@ -93,10 +93,9 @@ async def test_ttl_is_no_way_to_delete_a_znode_that_must_stay() -> None:
 async def test_counters_work_but_keep_their_ttls_during_a_rolling_upgrade(
     monkeypatch: pytest.MonkeyPatch, *, is_server_upgraded: bool
 ) -> None:
-    monkeypatch.setattr("tests.core.world.LATEST_FEATURE_LEVEL", 2)
     if not is_server_upgraded:
         monkeypatch.setattr("coord_client._operations.ttls.COUNTER_TTL_VERSION", EXTENSIONS_VERSION + 1)
-    async with client_of(InlineServer()) as client:
+    async with client_of(InlineServer(level=2)) as client:
         for value in 1, 2:
             assert (await client.counter("/plain").add(1)).value == value
             assert (await client.counter("/lasting", ttl=None).add(1)).value == value

@@ -5,6 +5,7 @@ multi_read       several reads that show the tree at one moment
 listings         the cache of long lists of children
 changes          the reads of the history: readChanges and readHistory
 writes           requests that become a command of the log
+inheritance      prepares the writes whose znode inherits its ACL
 leases           the writes for coord's leases
 claims           the claim of an item
 consumers        wakes the consumers that wait for an item

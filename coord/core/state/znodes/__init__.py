@@ -7,6 +7,7 @@ znode_operations   create, delete, set_data, set_acl and check: the permissions,
 transaction        several changes with one zxid, of which all take effect or none
 multi              the operations of a multi
 counters           the additions to the number in a znode's data
+protection         the put that first checks the ACL of its znode
 acl                the permissions of znodes
 applications       the certificates that are admitted, and the boundaries of the applications' subtrees
 system             the rules for /zookeeper and the znodes below it
