@@ -52,14 +52,17 @@ class Run(Held):
         self._failure = self._failure or reason[:MAX_FAILURE_LENGTH] or "no reason given"
 
     def _end(self, error: BaseException | None) -> None:
-        """Note how the block has ended. The interruption of a thread does not arrive here as an error."""
+        """Note how the block has ended. A thread's `ScopeEnded` does not arrive here as an error."""
         self._ended_at = anyio.current_time()
         is_clean_exit = isinstance(error, SystemExit) and error.code in (None, 0)
+        # `stop_on_signals` interrupts the main thread with a `SystemExit` that has no code, and cancels no grant.
+        is_stopping = self._client.session.shutdown.is_stopping
+        is_cut_off = is_stopping and isinstance(error, SystemExit) and error.code is None
         if self._grant.loss_reason is not None:
             self.record_failure(self._grant.loss_reason)
         elif isinstance(error, Exception):
             self.record_failure(type(error).__name__)
-        elif self._grant.life.is_cancelled_by_stop or isinstance(error, anyio.get_cancelled_exc_class()):
+        elif is_cut_off or self._grant.life.is_cancelled_by_stop or isinstance(error, anyio.get_cancelled_exc_class()):
             self.record_failure("interrupted")
         elif error is not None and not is_clean_exit:
             self.record_failure(type(error).__name__)
