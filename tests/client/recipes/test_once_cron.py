@@ -312,7 +312,13 @@ async def test_copy_of_a_job_keeps_its_period() -> None:
         pytest.param([4 * n + 0.01 * (n in (0, 9)) for n in range(14)], 0, id="six starts with uneven delays"),
         pytest.param([0, 24, 40, 48], 1, id="a run by hand"),
         pytest.param([0, 24, 44, 48, 48.01], 1, id="a run by hand in the evening"),
-        pytest.param([0, 8], 1, id="a first run by hand"),
+        pytest.param([0, 24, 40, 48.8], 1, id="a run by hand in a long month"),
+        pytest.param([0, 15, 30], 1, id="an uneven crontab"),
+        pytest.param([0, 8.4, 24, 32.4, 52, 60.4, 72, 83], 0, id="a machine that is late from the start"),
+        pytest.param(range(0, 72, 8), 0, id="three starts from the start"),
+        pytest.param(range(0, 72, 6), 0, id="four starts"),
+        pytest.param([0, 12.01, 24, 35.99, 48, 60.01, 72], 0, id="two starts"),
+        pytest.param([0, 2, 11.99, 14, 24, 26, 36.01, 38, 48], 0, id="two starts on two machines"),
     ],
 )
 async def test_only_an_unexplained_skip_is_logged(hours: Any, warnings: int, caplog: pytest.LogCaptureFixture) -> None:

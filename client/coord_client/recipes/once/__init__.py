@@ -40,8 +40,8 @@ full minute could not promise this: the calls of several schedulers would arrive
 
 A shorter interval applies at once. After a change to a longer interval, the last period keeps its length, except for
 workers that wait or poll. A skipped call logs a warning if it is probably a scheduled start that gets no run: no worker
-has called for two thirds of an interval. After a run that was out of rhythm, as by hand, a quarter is enough. It also
-warns if that run was the only call since a call one interval ago.
+has called for two thirds of an interval. After a run that was out of rhythm, as by hand, just over half is enough. It
+also warns if such a silence came before that run, and the call comes one interval after the run before it.
 
 A jump of the cluster's clock forward shortens one period. After a jump back, the current period ends at most one
 interval after the next call. The cluster's time follows the leader's clock, although coord adopts a large difference

@@ -90,11 +90,13 @@ def find_period(stored: Claim, stat: Stat, interval_ms: int, *, silence_ms: int)
 
 def is_skip_ordinary(stored: Claim, interval_ms: int, *, silence_ms: int) -> bool:
     """Return whether the last run explains why a call is skipped. Otherwise a scheduled start probably gets no run."""
+    tolerance_ms = interval_ms // 10
     # Unlike a run by hand, a scheduler's run keeps the rhythm. Late schedulers and further starts may follow it.
-    if abs(stored.gap_ms - interval_ms) <= interval_ms // 10:
+    if abs(stored.gap_ms - interval_ms) <= tolerance_ms:
         return silence_ms < interval_ms * 2 // 3
-    # The last run came alone, between two scheduled starts.
-    if stored.silence_ms and abs(stored.silence_ms + silence_ms - interval_ms) <= interval_ms // 100:
-        return False
-    # The calls for one scheduled start come close together, and so do the calls of a worker that polls.
-    return silence_ms < interval_ms // 4
+
+    # A late machine, and a scheduler with several starts in each period, call within about half an interval.
+    max_silence_ms = (interval_ms + tolerance_ms) // 2
+    has_run_come_alone = stored.silence_ms > max_silence_ms
+    is_call_in_rhythm = abs(stored.gap_ms + silence_ms - interval_ms) <= tolerance_ms
+    return silence_ms <= max_silence_ms and not (has_run_come_alone and is_call_in_rhythm)
