@@ -93,11 +93,14 @@ def _assess(
     if any(changed):
         # The change is younger than the claim, but its time is unknown. One tick may have come before the change.
         schedule = changed
-        second_ms = _find_next(changed, _find_next(changed, used_ms))
-        changed_due_ms = (
-            min(second_ms, _find_next(changed, called_ms)) if changed.cron else _find_next(changed, used_ms)
-        )
-        due_ms = changed_due_ms if due_ms == inf else max(due_ms, changed_due_ms)
+        if changed.cron:
+            used_ms = max(used_ms, find_covered(claim))
+        first_ms = _find_next(changed, used_ms)
+        after_call_ms = _find_next(changed, max(called_ms, used_ms)) if changed.cron else first_ms
+        if due_ms == inf:  # as after an earlier release's claim: no tick before the last call is known to be missed
+            due_ms = after_call_ms
+        else:
+            due_ms = max(due_ms, min(_find_next(changed, first_ms), after_call_ms))
 
     # An interval promises no run at a certain time, so a whole further period must pass.
     gap_ms = _find_next(schedule, due_ms) - due_ms if due_ms < now_ms else 0

@@ -202,6 +202,8 @@ async def test_changed_expression_counts_before_its_first_run() -> None:
         with pytest.raises(WaitTimeout):
             async with scene.worker.once_per(PATH, "30 2 1 * *", wait=True, timeout=0):
                 pass
+        async with repeat_now(scene.operator, PATH, None, max_hold=None, grace_period=0):
+            pass
 
         assert await scene.problems_at(TICK + 5 * DAY) == ()
         assert (await scene.read()).next_ms == first.timestamp() * 1000
@@ -209,6 +211,26 @@ async def test_changed_expression_counts_before_its_first_run() -> None:
         for name in "", "/clock", "/outcome":
             data, _ = await scene.operator.get(PATH + name)
             assert recognize_persistent(PATH + name, EventType.CREATED, data) == Recipe(PATH, RecipeKind.JOB)
+
+
+@pytest.mark.parametrize(
+    ("fields", "expression", "minutes"),
+    [({}, "*/5 * * * * *", 0.5), ({}, "0 * * * *", 600), ({"interval_ms": 1000}, "*/5 * * * * *", 0.5)],
+)
+async def test_switch_to_an_expression_is_not_overdue(fields: dict[str, int], expression: str, minutes: float) -> None:
+    async with open_scene() as scene:
+        await scene.run(1)
+        claim = json.loads((await scene.worker.get(PATH)).data)
+        await scene.worker.set(
+            PATH, json.dumps({"last_run": claim["last_run"], **fields, "period_start_ms": 1}).encode()
+        )
+        await scene.world.jump_clock(minutes * MINUTE)
+        with pytest.raises(WaitTimeout):
+            async with scene.worker.once_per(PATH, expression, wait=True, timeout=0):
+                pass
+
+        assert (await scene.read()).problems == ()
+        assert await scene.problems_at(TICK + DAY) == (JobProblem.OVERDUE,)
 
 
 async def test_run_of_an_earlier_release_has_no_outcome_and_no_problem() -> None:

@@ -15,7 +15,16 @@ from coord_client._runtime.logs import log
 from coord_client._runtime.retry import retry_forever
 from coord_client.recipes._common.contender import EXCLUSIVE, OwnContender
 from coord_client.recipes._common.recovery import retry_until_there_is_room
-from coord_client.recipes.once._records import CLOCK, LOCK, OUTCOME, Claim, Outcome, Schedule, encode_clock
+from coord_client.recipes.once._records import (
+    CLOCK,
+    LOCK,
+    OUTCOME,
+    Claim,
+    Outcome,
+    Schedule,
+    decode_clock,
+    encode_clock,
+)
 from coord_protocol.errors import BadVersion, ClusterReset, NoAuth, NoNode, QuotaExceeded, SessionExpired
 from coord_protocol.locks import Mark
 from coord_protocol.paths import join
@@ -123,12 +132,21 @@ class Worker:
                 data, stat = await client.get(self.path)
                 claim = Claim.decode(self.path, data, stat.mtime)
                 previous_call = await client.exists(clock_path) if measures_silence and claim.run_ms else None
-                clock = await client.put(clock_path, encode_clock(self.schedule, claim.schedule))
+                schedule = self.schedule if any(self.schedule) else await self.read_noted_schedule() or Schedule()
+                clock = await client.put(clock_path, encode_clock(schedule, claim.schedule))
             except NoNode:
                 await client.ensure_path(self.path)
                 continue
             silence_ms = 0 if previous_call is None else clock.mtime - previous_call.mtime
             return Reading(claim, stat, clock.mtime, anyio.current_time(), silence_ms)
+
+    async def read_noted_schedule(self) -> Schedule | None:
+        """Return the changed schedule in `clock`, which a forced run must keep; None if no worker has called."""
+        try:
+            data, _ = await self.client.get(join(self.path, CLOCK))
+        except NoNode:
+            return None
+        return decode_clock(data)
 
     async def write(self, claim: Claim, reading: Reading, *checks: Check) -> bool:
         """Replace the claim that was read. Return False if another client has interfered."""
