@@ -15,7 +15,7 @@ import trio
 
 import coord
 from coord.admin import Admin
-from coord_client import Client, ConnectionLost, LockLost, SessionExpired, WaitTimeout
+from coord_client import Client, ConnectionLost, LockLost, NoNode, SessionExpired, WaitTimeout
 from coord_client.recipes.once import Cron, repeat_now
 from tests.client.client_world import ClientWorld, in_every_way
 from tests.client.inline_server import InlineServer
@@ -189,6 +189,20 @@ async def test_forced_run_repeats_the_latest_tick_and_leaves_the_next(cron: Cron
 
         assert (await client.get(PATH)).data == claim.data
         assert await call(client) == TICK + DAY
+
+
+@pytest.mark.parametrize("path", ["/jobs", "/jobs/typo"])
+async def test_forced_run_needs_a_job_or_a_schedule(path: str) -> None:
+    async with world_at(TICK) as (_, client):
+        await call(client)
+        with pytest.raises(NoNode):
+            async with repeat_now(client, path, None, max_hold=None, grace_period=0):
+                pass
+        assert await client.get_children("/jobs") == ["report"]
+
+        for schedule in 60, None:
+            async with repeat_now(client, path, schedule, max_hold=None, grace_period=0):
+                pass
 
 
 async def test_job_is_shared_with_an_earlier_release() -> None:

@@ -71,7 +71,7 @@ from coord_client.recipes.once._run import Run, noting_end
 from coord_client.recipes.once._ticks import TickCall
 from coord_client.recipes.once._worker import JOB_ATTRIBUTE, Attempt, Win, Worker
 from coord_protocol.arguments import require_seconds, require_type
-from coord_protocol.errors import InvalidRecord, WaitTimeout
+from coord_protocol.errors import InvalidRecord, NoNode, WaitTimeout
 from coord_protocol.paths import join, validate_path
 from coord_protocol.printable import printable_time
 
@@ -121,16 +121,21 @@ async def once_per(
 
 @scope_function
 async def repeat_now(
-    client: BaseClient, path: str, cron: Cron | None, *, max_hold: float | None, grace_period: float
+    client: BaseClient, path: str, schedule: Cron | float | None, *, max_hold: float | None, grace_period: float
 ) -> AsyncIterator[Run]:
     """Wait for a job's lock, and yield a `Run` that uses up no tick and no period. This is `coord once --force`.
 
-    The run repeats the latest tick of `cron`, or else of the job's stored expression. Without either, it is for now.
+    The run repeats the latest tick of `schedule`, or else of the stored expression. Without either, it is for now.
+
+    Raises `NoNode` if there is neither a schedule nor a job: a mistyped path would give a run under another lock.
     """
     validate_path(path)
     worker = Worker(client, path, Schedule(), waits=True)
+    cron = schedule if isinstance(schedule, Cron) else None
 
     async def attempt(until: float) -> Win | None:
+        if schedule is None:
+            await _require_job(worker)
         await worker.read()  # refuses a znode that is not a job's, before the lock is created below it
         if not await worker.contender.wait_until_granted(until=until):
             return None
@@ -145,6 +150,12 @@ async def repeat_now(
     async with hold(run):
         with noting_end(run, max_hold):
             yield run
+
+
+async def _require_job(worker: Worker) -> None:
+    stat = await worker.client.exists(worker.path)
+    if stat is None or (not stat.data_length and await worker.read_noted_schedule() is None):
+        raise NoNode(worker.path, "check the path, or give --cron or --every for a new job", summary="no such job")
 
 
 def _parse_stored(path: str, stored: Schedule) -> Cron | None:
