@@ -131,7 +131,9 @@ async def test_callers_of_a_claimed_tick_do_not_wait_for_its_run() -> None:
 
 
 @pytest.mark.parametrize(("hold", "expected"), [(5, TICK), (15, None)])
-async def test_caller_waits_for_the_lock_until_the_next_tick(hold: float, expected: datetime | None) -> None:
+async def test_caller_waits_for_the_lock_until_the_next_tick(
+    hold: float, expected: datetime | None, caplog: pytest.LogCaptureFixture
+) -> None:
     async def keep_lock() -> None:
         async with client.lock(f"{PATH}/lock"):
             await trio.sleep(hold)
@@ -142,6 +144,19 @@ async def test_caller_waits_for_the_lock_until_the_next_tick(hold: float, expect
 
         assert await call(client, "*/10 * * * * *") == expected
         assert trio.current_time() < 11
+        assert len(caplog.records) == (expected is None)
+
+
+@pytest.mark.parametrize("is_forced", [False, True])
+async def test_due_period_warns_only_behind_a_forced_run(is_forced: bool, caplog: pytest.LogCaptureFixture) -> None:
+    async with world_at(TICK) as (world, client):
+        other = await world.connect()
+        run = repeat_now(other, PATH, 60, max_hold=None, grace_period=0) if is_forced else other.once_per(PATH, 60)
+        async with run:
+            await world.jump_clock(HOUR)
+            assert await call(client, 60) is None
+
+    assert len(caplog.records) == is_forced
 
 
 @pytest.mark.ci

@@ -22,7 +22,7 @@ schedule, and the time of its first call.
 2. A caller claims the latest tick that has come, if that is above the stored tick, and if (a) the caller has waited for
    it, or (b) without `wait`, it is at most 10 minutes old, or (c) the caller's schedule is the stored one, and the tick
    follows the first call. So a new job waits for its first tick, and after an outage the latest missed tick runs once.
-3. While the lock is held, the caller waits until the tick is claimed or the next tick comes.
+3. While the lock is held, the caller waits until the tick is claimed or the next tick comes, which logs a warning.
 4. An interval's claim covers the ticks up to 60 s after it. While two expressions call, the ticks of both run.
 5. Without `wait`, a call outside the 60 s and the 10 minutes logs a warning.
 

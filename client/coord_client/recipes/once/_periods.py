@@ -22,6 +22,8 @@ async def try_period(worker: Worker, until: float) -> Win | None:
     if worker.is_stopping:  # while it held the lock, the other workers would leave the period to it
         return None
     if not await worker.contender.wait_until_granted(until=-inf):  # a try-lock
+        if await worker.is_held_by_force():  # any other holder has claimed a period, or is about to
+            warn(worker.path, "skipped: a run is due, but a run with --force still holds the lock")
         return None
     # The job is not read again, which would take a write: the claim fails if the job's znode has changed.
     return await _claim(worker, reading, last)

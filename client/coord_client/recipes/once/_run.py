@@ -104,7 +104,7 @@ class Run(Held):
         ended_at = anyio.current_time() if self._ended_at is None else self._ended_at
         ended_ms = self._win.now_ms + round((ended_at - self._win.read_at) * 1000)
         last_success_ms = previous.last_success_ms if self._failure else ended_ms
-        return Outcome(self._failure, self.name, ended_ms, last_success_ms, self._win.last_run)
+        return Outcome(self._failure, self._client.name, ended_ms, last_success_ms, self._win.last_run)
 
 
 @contextmanager

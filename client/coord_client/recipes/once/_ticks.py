@@ -8,7 +8,7 @@ import anyio
 
 from coord_client.recipes.once._cron import Cron
 from coord_client.recipes.once._records import Claim
-from coord_client.recipes.once._rules import MAX_EARLY_MS, Decision, claim_tick, decide
+from coord_client.recipes.once._rules import MAX_EARLY_MS, Decision, claim_tick, decide, find_covered
 from coord_client.recipes.once._worker import Reading, Win, Worker, warn
 
 
@@ -30,6 +30,14 @@ class TickCall:
         while True:
             is_last_try = anyio.current_time() >= until
             reading, decision = await self._decide()
+            if queued_for_ms is not None and find_covered(reading.claim) < queued_for_ms:
+                gives_up = is_last_try and not has_lock and not worker.waits
+                if gives_up or queued_for_ms < decision.latest_ms:
+                    message = (
+                        "skipped: the tick at %s got no run, because an earlier run still held the lock; to limit "
+                        "runs, pass --max-hold (in Python: max_hold)"
+                    )
+                    warn(worker.path, message, self._format(queued_for_ms))
 
             if worker.is_stopping or not decision.claims:
                 await worker.contender.try_delete_znode()

@@ -13,7 +13,7 @@ from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Set
 from coord_client._runtime.logs import log
 from coord_client._runtime.retry import retry_forever
-from coord_client.recipes._common.contender import EXCLUSIVE, OwnContender
+from coord_client.recipes._common.contender import EXCLUSIVE, OwnContender, read_first_contender
 from coord_client.recipes._common.recovery import retry_until_there_is_room
 from coord_client.recipes.once._records import (
     CLOCK,
@@ -36,6 +36,9 @@ JOB_ATTRIBUTE: Final = "coord_job"
 """Attribute of the log records about a job, which holds the job's path. `coord once` prints these records."""
 
 _NAME_FORMAT: Final = EXCLUSIVE["kazoo"]._replace(recipe_mark=Mark.JOB)
+
+_FORCED: Final = " (forced)"
+"""End of the name under which a forced run holds the lock. Such a run has no schedule."""
 
 
 def warn(path: str, message: str, *arguments: object) -> None:
@@ -85,7 +88,8 @@ class Worker:
         self.path = path
         self.schedule = schedule
         self.waits = waits
-        self.contender = OwnContender(client, join(path, LOCK), _NAME_FORMAT, client.name)
+        name = client.name if any(schedule) else client.name + _FORCED
+        self.contender = OwnContender(client, join(path, LOCK), _NAME_FORMAT, name)
 
     @property
     def is_stopping(self) -> bool:
@@ -175,6 +179,10 @@ class Worker:
         except (NoNode, NoAuth):
             return None
         return data
+
+    async def is_held_by_force(self) -> bool:
+        holder = await read_first_contender(self.client, join(self.path, LOCK))
+        return holder is not None and holder.name.endswith(_FORCED)
 
     async def sleep_until(self, time: float) -> None:
         """Sleep until a time of the event loop, but at most until the cluster's time must be read again."""
