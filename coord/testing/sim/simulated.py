@@ -177,7 +177,7 @@ class SimulatedWorld:
     async def jump_clock(self, to: datetime | timedelta) -> None:
         """Set the cluster's date and time, for example to test a nightly job. This waits for a quorum.
 
-            await world.jump_clock(timedelta(days=1))
+            await world.jump_clock(datetime(2030, 10, 27, 2, 29, 55, tzinfo=ZoneInfo("Europe/Berlin")))
 
         Trio's clock does not jump, so no sleep ends, and no session or lease expires. A worker that waits in `once_per`
         notices the jump within a virtual minute.
