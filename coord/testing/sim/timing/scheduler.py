@@ -191,8 +191,8 @@ class Scheduler(trio.abc.Clock):
             if timeline.now > self._time_limit:
                 text = f"still running after time_limit={self._time_limit:g} virtual seconds"
                 advice = (
-                    "to reach the tick of a periodic job, use `jump_clock`; for a long test, raise the limit; "
-                    "otherwise, look for a wait for a paused or isolated client"
+                    "to reach the tick of a periodic job, call `jump_clock` with a datetime just before it; "
+                    "for a long test, raise the limit; otherwise, look for a wait for a paused or isolated client"
                 )
                 raise Violation("every wait ends", f"{text}: {advice}")
         except BaseException as error:  # trio would report an error of its clock as an internal error
