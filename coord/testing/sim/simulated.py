@@ -23,7 +23,7 @@ from coord.testing.sim.timing.clock import Timeline
 from coord.testing.sim.timing.scheduler import Scheduler, virtual_time
 from coord.testing.sim.trace import Trace
 from coord_client import Client
-from coord_protocol.arguments import require_type
+from coord_protocol.arguments import require_seconds, require_type
 from coord_protocol.printable import printable_time
 
 Target: TypeAlias = int | str | Client
@@ -68,6 +68,7 @@ async def simulated(
         raise RuntimeError("coord.simulated() needs trio: use `trio.run` or pytest-trio; on asyncio, coord.embedded()")
     if not 1 <= servers <= MAX_SERVERS:
         raise ValueError(f"servers={servers}: a simulated cluster has 1 to {MAX_SERVERS}")
+    require_seconds(time_limit=time_limit)
     start_ms = None if start is None else _convert_to_ms(start)
     try:
         async with virtual_time(Timeline(), seed, time_limit) as scheduler:
@@ -191,6 +192,10 @@ class SimulatedWorld:
 
         - `ValueError`: `to` has no time zone.
         """
+        if not isinstance(to, datetime | timedelta):
+            raise TypeError(
+                f"jump_clock takes a datetime, or a timedelta such as timedelta(days=1), not {type(to).__name__}"
+            )
         now = self.now
         by_ms = _convert_to_ms(now + to if isinstance(to, timedelta) else to) - _convert_to_ms(now)
         for server in self._cluster.servers.values():

@@ -91,3 +91,14 @@ def test_command_gets_sigterm_after_max_hold(shell: Shell, reaction: str) -> Non
 def test_invalid_schedule_is_a_usage_error(shell: Shell, options: tuple[str, ...]) -> None:
     assert shell.ask("once", "/job", *options, "--", "true").code == 2
     assert shell.ask("get", "/job").code != 0
+
+
+@pytest.mark.parametrize(
+    ("option", "value", "fix"),
+    [("--cron", "@daily", "0 0 * * *"), ("--cron", "1h", "--every"), ("--every", "30 2 * * *", "--cron")],
+)
+def test_mistaken_schedule_names_the_fix(shell: Shell, option: str, value: str, fix: str) -> None:
+    ended = shell.coord("once", "/job", option, value, "--", "true")
+
+    assert ended.code == 2
+    assert fix in ended.stderr

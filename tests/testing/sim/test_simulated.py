@@ -253,3 +253,12 @@ async def test_jump_of_the_clock_survives_failovers_and_ends_no_session(coord_wo
     assert stat.mtime / 1000 == pytest.approx(coord_world.now.timestamp(), abs=1)
     with pytest.raises(ValueError, match="time zone"):
         await coord_world.jump_clock(expected.replace(tzinfo=None))
+
+
+async def test_time_of_the_wrong_type_names_the_right_one() -> None:
+    with pytest.raises(TypeError, match=r"time_limit .* seconds"):
+        async with coord.simulated(time_limit=timedelta(hours=2)):  # type: ignore[arg-type]
+            pass
+    async with coord.simulated(servers=1) as world:
+        with pytest.raises(TypeError, match="timedelta"):
+            await world.jump_clock(86400)  # type: ignore[arg-type]

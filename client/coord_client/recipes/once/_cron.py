@@ -21,6 +21,16 @@ MINUTE_MS: Final = 60_000
 _VALIDATED_FROM_MS: Final = 1_767_225_600_000
 """The start of 2026. An expression must have a later tick. The machine's clock has no say in that."""
 
+_NICKNAMES: Final = {
+    "@hourly": "0 * * * *",
+    "@daily": "0 0 * * *",
+    "@midnight": "0 0 * * *",
+    "@weekly": "0 0 * * 0",
+    "@monthly": "0 0 1 * *",
+    "@yearly": "0 0 1 1 *",
+    "@annually": "0 0 1 1 *",
+}
+
 
 class Cron:
     """A valid cron expression in a time zone.
@@ -35,6 +45,8 @@ class Cron:
         from cronsim import CronSimError  # noqa: PLC0415 (programs without a schedule start faster)
 
         fields = expression.split()
+        if spelled_out := _NICKNAMES.get(expression.strip().lower()):
+            raise ValueError(f"invalid cron expression {expression!r}: write {spelled_out!r}")
         if len(fields) not in (5, 6):
             raise ValueError(
                 f"invalid cron expression {expression!r}: write five fields, as in '30 2 * * *', or six that begin "
