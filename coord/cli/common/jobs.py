@@ -8,18 +8,19 @@ from coord.cli.common.formatting import duration
 
 
 def describe_job(job: JobStatus, now_ms: int) -> str:
-    """Return the last outcome and the next tick."""
+    """Return the last outcome and the next tick. The age of the run is last, because a narrow table cuts it off."""
     outcome = job.outcome
+    upcoming = []
+    if job.next_ms != inf:
+        upcoming = [f"next in {_format_span(now_ms, job.next_ms)}" if job.next_ms > now_ms else "due"]
+
     if outcome.ended_ms:
-        parts = [f"{'failed' if outcome.failure else 'succeeded'} {_format_span(outcome.ended_ms, now_ms)} ago"]
+        parts = ["failed" if outcome.failure else "ok", *upcoming, f"ran {_format_span(outcome.ended_ms, now_ms)} ago"]
     elif job.claim.run_ms:
         verb = "ran" if job.running_since_ms is None else "started"
-        parts = [f"{verb} {_format_span(job.claim.run_ms, now_ms)} ago"]
+        parts = [*upcoming, f"{verb} {_format_span(job.claim.run_ms, now_ms)} ago"]
     else:
-        parts = ["no run yet"]
-
-    if job.next_ms != inf:
-        parts.append(f"next in {_format_span(now_ms, job.next_ms)}" if job.next_ms > now_ms else "due")
+        parts = [*upcoming, "no run yet"]
     return ", ".join(parts)
 
 

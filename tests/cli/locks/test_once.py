@@ -37,7 +37,7 @@ def test_failed_run_is_reported_until_it_is_repeated(shell: Shell) -> None:
     assert (skipped.code, skipped.text, skipped.stderr) == (0, "", "")
     (row,) = [row for row in shell.ask("top", "--json").document["holdings"] if row["path"] == "/job"]
     assert "exit code 7" in row["trouble"]["job_failed"]
-    assert "next in 23h" in row["summary"]
+    assert row["summary"].startswith("failed, next in 23h"), "80 columns leave about 25 for the summary"
     assert [verdict for verdict, _ in list_job_findings(shell)] == ["warn"]
     assert (shell.ask("doctor").code, shell.ask("doctor", "--jobs").code) == (0, 1)
 
