@@ -4,12 +4,14 @@ import io
 import json
 import re
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
 import click
 import trio
 from rich.console import Console, RenderableType
+from rich.segment import Segment
 
 from coord.cli.common.cluster import ClusterOptions, connection_options
 from coord.cli.common.exit_codes import ExitCode, Failure
@@ -137,14 +139,24 @@ def _print_report(report: RenderableType, svg: Path | None) -> None:
 
 def _format_for_pipe(report: RenderableType) -> str:
     """Return a report as plain text in which nothing is cut, without the blanks and rules that only fill its width."""
+    lines: list[str] = []
     for width in PIPE_WIDTHS:
-        output = io.StringIO()
-        Console(file=output, width=width, color_system=None, force_terminal=False).print(report)
-        if CUT not in output.getvalue():
+        lines.clear()
+        for line in _render_plain_lines(report, width):
+            if CUT in line and width != PIPE_WIDTHS[-1]:
+                break
+            lines.append(line.rstrip(" ─"))
+        else:
             break
-    title, *lines = output.getvalue().splitlines()
-    title = re.sub(" {4,}", "   ", title)
-    return "\n".join([title, *(line.rstrip(" ─") for line in lines)])
+    lines[0] = re.sub(" {4,}", "   ", lines[0])
+    return "\n".join(lines)
+
+
+def _render_plain_lines(report: RenderableType, width: int) -> Iterator[str]:
+    """Yield one line at a time, because the blanks of all lines of a wide report would fill the memory."""
+    console = Console(file=io.StringIO(), width=width, color_system=None, force_terminal=False)
+    for line in Segment.split_lines(console.render(report)):
+        yield "".join(segment.text for segment in line)
 
 
 def _save_image(screen: RenderableType, path: Path, width: int, height: int | None = None) -> None:

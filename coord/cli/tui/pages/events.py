@@ -2,21 +2,20 @@
 
 from bisect import bisect_right
 from collections.abc import Sequence
-from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from rich.cells import cell_len
-from rich.console import Console, ConsoleOptions, RenderableType, RenderResult
+from rich.console import RenderableType
 
 from coord.cli.common.shortening import truncate
 from coord.cli.tui.data.view import RECENT_MS, ClusterEvent, ClusterView, Topic
 from coord.cli.tui.listing import find_matching_paths, list_events, locate_selection
 from coord.cli.tui.state import UiState
 from coord.cli.tui.widgets.docked import Docked
-from coord.cli.tui.widgets.names import NameCell
 from coord.cli.tui.widgets.styles import LABEL, TROUBLE
 from coord.cli.tui.widgets.table import Column, ScrollingTable
-from coord.cli.tui.widgets.text import FRAME_HEIGHT, choose_title_style, make_line, render_list_title, render_panel
+from coord.cli.tui.widgets.text import FRAME_HEIGHT, choose_title_style, render_list_title, render_panel
 from coord.cli.tui.widgets.times import format_clock
 from coord_protocol.printable import printable
 
@@ -98,22 +97,20 @@ def _needs_attention(view: ClusterView, event: ClusterEvent) -> bool:
 def _make_columns(view: ClusterView, state: UiState) -> Sequence[Column[ClusterEvent]]:
     return [
         Column("time", lambda event: format_clock(event.at_ms, view.wall_ms, state.zone), style=LABEL),
-        Column("event", lambda event: Sentence(f"{event.text}: {event.why}" if event.why else event.text), width=10),
+        Column("event", _describe, width=10, shorten=partial(shorten_sentence, keeps_end=True)),
     ]
 
 
-@dataclass(frozen=True, slots=True)
-class Sentence:
-    """A sentence that loses the middle of its longest words if it is too long."""
+def _describe(event: ClusterEvent) -> str:
+    return f"{event.text}: {event.why}" if event.why else event.text
 
-    text: str
 
-    keeps_end: bool = True
-    """Whether a sentence that is still too long loses its middle instead of its end. An event ends with its reason."""
+def shorten_sentence(text: str, width: int, *, keeps_end: bool = False) -> str:
+    """Shorten a sentence to `width` cells, by cutting the middle of its longest words.
 
-    def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
-        text = _shorten_words(printable(self.text), options.max_width)
-        yield NameCell(text) if self.keeps_end else make_line(text)
+    `keeps_end`: a sentence that is still too long loses its middle instead of its end. An event ends with its reason.
+    """
+    return truncate(_shorten_words(printable(text), width), width, is_name=keeps_end)
 
 
 def _shorten_words(text: str, width: int) -> str:

@@ -11,7 +11,7 @@ from coord.cli.common.formatting import quantity
 from coord.cli.tui.data.problems import Problem
 from coord.cli.tui.data.view import ClusterView
 from coord.cli.tui.listing import find_position, find_selected_line, list_jobs, list_problems
-from coord.cli.tui.pages.events import Sentence, render_newest_events
+from coord.cli.tui.pages.events import render_newest_events, shorten_sentence
 from coord.cli.tui.pages.jobs import render_jobs
 from coord.cli.tui.state import UiState
 from coord.cli.tui.widgets.cluster import render_diagnosis, render_members
@@ -89,7 +89,7 @@ def _render_problems(
 ) -> RenderableType:
     columns: list[Column[Problem]] = [
         Column("subject", lambda problem: problem.subject, is_name=True),
-        Column("problem", lambda problem: Sentence(problem.text, keeps_end=False), width=width // 2),
+        Column("problem", lambda problem: problem.text, width=width // 2, shorten=shorten_sentence),
     ]
     visible = problems if height is None else _choose_visible(problems, selected_id, height - FRAME_HEIGHT)
     selected = find_position([problem.id for problem in visible], selected_id)

@@ -118,11 +118,11 @@ def _choose_lines(holdings: Sequence[Holding], selected_id: str | None, max_line
 
 def _share_lines(groups: Mapping[HolderGroup, Sequence[Holding]], max_lines: float) -> dict[HolderGroup, int]:
     """Give each group one line, and each further line to the shortest group that still has hidden rows."""
+    if sum(map(len, groups.values())) <= max_lines:
+        return {group: len(members) for group, members in groups.items()}
     heights = dict.fromkeys(groups, 1)
     while sum(heights.values()) < max_lines:
         incomplete = [group for group in groups if heights[group] < len(groups[group])]
-        if not incomplete:
-            break
         heights[min(incomplete, key=lambda group: heights[group])] += 1
     return heights
 

@@ -6,7 +6,6 @@ rich cuts the end of a long text, which would make the names of all pods of one 
 from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass
-from functools import lru_cache
 from itertools import zip_longest
 from typing import Final
 
@@ -34,16 +33,20 @@ class NameCell:
     style: str = ""
 
     def __rich_measure__(self, console: Console, options: ConsoleOptions) -> Measurement:
-        width = cell_len(printable(self.text))
-        padding = -width % WIDTH_STEP  # up to the next multiple
-        return Measurement(1, width + padding)
+        return Measurement(1, measure_name(self.text))
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
         short_names = shorten_names(self.neighbours | {self.text}, options.max_width)
         yield make_line(short_names[self.text], style=self.style)
 
 
-@lru_cache(maxsize=16)  # each cell of a column asks for the same result
+def measure_name(name: str) -> int:
+    """Return the width that a column needs for this name."""
+    width = cell_len(printable(name))
+    padding = -width % WIDTH_STEP  # up to the next multiple
+    return width + padding
+
+
 def shorten_names(names: frozenset[str], width: int) -> Mapping[str, str]:
     """Return a short form of each name. Different names stay different: by their first difference, or by a number.
 

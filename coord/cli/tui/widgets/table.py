@@ -1,19 +1,23 @@
 """A table that scrolls to its selected row, and leaves out columns on narrow screens.
 
-rich's `Table` lays out the cells. It gets only the visible rows, so a list with thousands of rows is drawn as quickly
-as a short list.
+Only the visible rows are laid out, so a list with thousands of rows is drawn as quickly as a short list. Each row is one
+line. rich's `Table` also wraps and aligns cells of several lines, and would need seconds for `--once` with 10,000 rows.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Final, Generic, TypeVar
+from typing import Any, Final, Generic, Literal, TypeVar
 
-from rich.console import Console, ConsoleOptions, JustifyMethod, RenderableType, RenderResult
-from rich.table import Table
+from rich.cells import cell_len
+from rich.console import Console, ConsoleOptions, RenderableType, RenderResult
+from rich.measure import Measurement
+from rich.segment import Segment
+from rich.style import Style
 
-from coord.cli.tui.widgets.names import NameCell
+from coord.cli.common.shortening import truncate
+from coord.cli.tui.widgets.names import measure_name, shorten_names
 from coord.cli.tui.widgets.styles import HEADING, SELECTED, SELECTED_MARK
-from coord.cli.tui.widgets.text import make_line
+from coord_protocol.printable import printable
 
 T = TypeVar("T")
 
@@ -42,7 +46,10 @@ class Column(Generic[T]):
     min_screen_width: int = 0
     """Narrower screens leave the column out."""
 
-    justify: JustifyMethod = "left"
+    justify: Literal["left", "right"] = "left"
+
+    shorten: Callable[[str, int], str] = truncate
+    """Returns a string as printable text of at most the given width."""
 
     is_name: bool = False
     """Whether the cells are names or paths, which are cut in the middle."""
@@ -76,36 +83,99 @@ class ScrollingTable(Generic[T]):
         return find_window(len(self.rows), row_lines, self.selected)
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
-        columns = [column for column in self.columns if options.max_width >= column.min_screen_width]
-        table = Table(
-            box=None,
-            expand=True,
-            padding=(0, _choose_gap(options.max_width), 0, 0),
-            pad_edge=False,
-            show_header=self.has_headings,
-            header_style=HEADING,
-        )
-        table.add_column(width=MARKS_WIDTH)
-        for column in columns:
-            ratio = 1 if column is columns[-1] else None
-            table.add_column(make_line(column.heading), width=column.width, justify=column.justify, ratio=ratio)
-
-        # Compute whole columns first, because a name is shortened so that it differs from the others in its column.
         positions = self.find_visible(options.height)
-        contents = [[column.cell(self.rows[position]) for position in positions] for column in columns]
-        for line, position in enumerate(positions):
-            row = self.rows[position]
-            style = self.row_style(row)
-            marks = " " + self.row_mark(row)
-            if position == self.selected:
-                style = f"{style} {SELECTED}"
-                marks = SELECTED_MARK + self.row_mark(row)
-            cells = [
-                _render_cell(column, column_contents, line, style="" if style else column.style)
-                for column, column_contents in zip(columns, contents, strict=True)
-            ]
-            table.add_row(make_line(marks), *cells, style=style)
-        yield table
+        rows = [self.rows[position] for position in positions]
+        selected = positions.index(self.selected) if self.selected in positions else None
+        row_styles = [self.row_style(row) for row in rows]
+        marks = [(SELECTED_MARK if line == selected else " ") + self.row_mark(row) for line, row in enumerate(rows)]
+        if selected is not None:
+            row_styles[selected] += f" {SELECTED}"
+
+        columns = [column for column in self.columns if options.max_width >= column.min_screen_width]
+        cells = [_Cells(Column("", str, MARKS_WIDTH), marks)]
+        cells += [_Cells(column, [column.cell(row) for row in rows]) for column in columns]
+        gaps = [_choose_gap(options.max_width)] * len(columns) + [0]
+        widths = _divide_width(
+            options.max_width,
+            [each.measure(console, options, self.has_headings) + gap for each, gap in zip(cells, gaps, strict=True)],
+            [position for position, each in enumerate(cells) if each.column.width is None],
+        )
+
+        if self.has_headings:
+            for each, width, gap in zip(cells, widths, gaps, strict=True):
+                heading = truncate(each.column.heading, width - gap)
+                yield Segment(each.pad(heading, width, gap), console.get_style(HEADING))
+            yield Segment.line()
+        rendered = [
+            each.render(console, options, row_styles, width, gap)
+            for each, width, gap in zip(cells, widths, gaps, strict=True)
+        ]
+        for line in zip(*rendered, strict=True):
+            for segments in line:
+                yield from segments
+            yield Segment.line()
+
+
+@dataclass(frozen=True, slots=True)
+class _Cells:
+    """The visible cells of one column."""
+
+    column: Column[Any]
+    contents: Sequence[RenderableType]
+
+    def measure(self, console: Console, options: ConsoleOptions, has_heading: bool) -> int:
+        """Return the width that the column asks for."""
+        if self.column.width is not None:
+            return self.column.width
+        widths = [cell_len(self.column.heading) if has_heading else 0]
+        for content in self.contents:
+            if not isinstance(content, str):
+                widths.append(Measurement.get(console, options, content).maximum)
+            elif self.column.is_name:
+                widths.append(measure_name(content))
+            else:
+                widths.append(cell_len(printable(content)))
+        return min(max(widths), options.max_width)
+
+    def render(
+        self, console: Console, options: ConsoleOptions, row_styles: Sequence[str], width: int, gap: int
+    ) -> Iterator[list[Segment]]:
+        """Yield the segments of each cell. They fill `width`, which includes the `gap` to the next column."""
+        room = max(width - gap, 0)
+        names = frozenset(map(str, self.contents) if self.column.is_name else ())
+        short_names = shorten_names(names, room)
+        styles = {style: Style.parse(style or self.column.style) for style in set(row_styles)}
+        cell_options = options.update(width=room, height=None, justify=self.column.justify)
+        for content, row_style in zip(self.contents, row_styles, strict=True):
+            if isinstance(content, str):
+                text = short_names[content] if self.column.is_name else self.column.shorten(content, room)
+                yield [Segment(self.pad(text, width, gap), styles[row_style])]
+            else:
+                style = Style.parse(row_style)
+                lines = console.render_lines(content, cell_options, style=style)
+                yield Segment.adjust_line_length(lines[0] if lines else [], width, style)
+
+    def pad(self, text: str, width: int, gap: int) -> str:
+        """Return a text that fits the column, with the blanks that align it and fill `width`."""
+        blanks = width - cell_len(text)
+        before = max(blanks - gap, 0) if self.column.justify == "right" else 0
+        return " " * before + text + " " * (blanks - before)
+
+
+def _divide_width(total: int, wanted: Sequence[int], flexible: Sequence[int]) -> list[int]:
+    """Return a width for each column. The last column gets the spare width.
+
+    If `total` is too small, the widest of the columns at the positions `flexible` shrink first, and then all columns.
+
+    >>> _divide_width(20, [3, 8, 4], [1]), _divide_width(14, [3, 8, 5, 4], [1, 2]), _divide_width(5, [3, 8, 4], [1])
+    ([3, 8, 9], [3, 4, 3, 4], [3, 0, 2])
+    """
+    widths = list(wanted)
+    while sum(widths) > total:
+        shrinking = [position for position in flexible if widths[position]] or range(len(widths))
+        widths[max(reversed(shrinking), key=widths.__getitem__)] -= 1
+    widths[-1] += total - sum(widths)
+    return widths
 
 
 def find_window(row_count: int, height: int, selected: int | None) -> range:
@@ -128,12 +198,3 @@ def measure_spare_width(columns: Sequence[Column[T]], width: int) -> int:
 
 def _choose_gap(width: int) -> int:
     return 2 if width > USUAL else 1
-
-
-def _render_cell(column: Column[T], column_contents: Sequence[RenderableType], line: int, style: str) -> RenderableType:
-    content = column_contents[line]
-    if not isinstance(content, str):
-        return content
-    if column.is_name:
-        return NameCell(content, frozenset(map(str, column_contents)), style)
-    return make_line(content, style=style)
