@@ -130,6 +130,14 @@ def test_status_without_any_answer_exits_with_3() -> None:
     assert f"{address}: no server reached" in result.output
 
 
+@pytest.mark.parametrize("arguments", [("status", "--timeout=0.125"), ("--timeout=0.125", "status")])
+def test_status_waits_for_a_server_as_long_as_timeout_says(arguments: tuple[str, ...]) -> None:
+    ended = Shell(f"127.0.0.1:{free_ports(1)[0]}").ask(*arguments)
+
+    assert ended.code == 3
+    assert "0.125 s" in ended.text
+
+
 @pytest.mark.parametrize("command", ["status", "member list", "member transfer", "top --once --interval=0.1"])
 def test_survey_with_a_refused_login_exits_with_4(coord_address: str, command: str) -> None:
     assert Shell(coord_address).ask(*command.split(), "--auth=sasl:ann:wrong").code == 4
