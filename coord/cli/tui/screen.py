@@ -4,7 +4,6 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from rich.console import Group, RenderableType
-from rich.layout import Layout
 
 from coord.cli.tui.data.view import ClusterView
 from coord.cli.tui.pages.confirmation import render_confirmation
@@ -17,7 +16,7 @@ from coord.cli.tui.pages.members import render_members_page
 from coord.cli.tui.pages.tree import render_tree
 from coord.cli.tui.pages.value import render_value
 from coord.cli.tui.state import PageKind, UiState
-from coord.cli.tui.widgets.docked import Docked
+from coord.cli.tui.widgets.docked import Docked, stack
 from coord.cli.tui.widgets.footer import Footer
 from coord.cli.tui.widgets.header import Header
 
@@ -41,7 +40,7 @@ def render_screen(view: ClusterView, state: UiState) -> RenderableType:
         page = PAGES[state.page.kind](view, state)
     else:
         page = render_confirmation(view, state.confirmation.target)
-    return Layout(Docked(page, top=Header(view, state), bottom=Footer(state), min_body_height=MIN_PAGE_HEIGHT))
+    return stack(Docked(page, top=Header(view, state), bottom=Footer(state), min_body_height=MIN_PAGE_HEIGHT))
 
 
 def render_report(view: ClusterView, state: UiState) -> RenderableType:

@@ -17,7 +17,7 @@ from coord.cli.tui.data.trouble import is_running_low
 from coord.cli.tui.data.view import HIDDEN, ClusterView, identify_tenure
 from coord.cli.tui.listing import find_opened_row, find_position, find_selected_id
 from coord.cli.tui.state import UiState
-from coord.cli.tui.widgets.docked import Docked
+from coord.cli.tui.widgets.docked import Docked, stack
 from coord.cli.tui.widgets.styles import FAILURE_MARK, LABEL, TITLE, TROUBLE, TROUBLE_MARK, URGENT
 from coord.cli.tui.widgets.table import MEDIUM, NARROW, USUAL, WIDE, Column, ScrollingTable
 from coord.cli.tui.widgets.text import make_line, render_title
@@ -54,7 +54,7 @@ def render_details(view: ClusterView, state: UiState) -> RenderableType:
         return present
 
     # The parts have fixed shares, so that they stay in place while holders come and go.
-    layout = Layout()
+    layout = stack()
     timeline = view.page.timeline
     if timeline.path == subject and timeline.queue is not None:
         layout.split_column(

@@ -4,7 +4,6 @@ from dataclasses import dataclass
 from typing import Final
 
 from rich.console import Console, ConsoleOptions, RenderableType, RenderResult
-from rich.layout import Layout
 
 from coord.admin import RecipeKind
 from coord.admin.recognition import KINDS_WITH_CONTENDERS
@@ -15,7 +14,7 @@ from coord.cli.tui.data.view import ClusterView, Entry
 from coord.cli.tui.listing import list_names, locate_selection
 from coord.cli.tui.pages.value import render_preview
 from coord.cli.tui.state import UiState
-from coord.cli.tui.widgets.docked import Docked
+from coord.cli.tui.widgets.docked import Docked, stack
 from coord.cli.tui.widgets.styles import LABEL
 from coord.cli.tui.widgets.table import NARROW, USUAL, Column, ScrollingTable
 from coord.cli.tui.widgets.text import make_line, render_list_title, render_title
@@ -58,9 +57,7 @@ class ChildrenWithPreview:
         if options.height is None or options.height < MIN_HEIGHT_FOR_PREVIEW:
             yield from console.render(self.children, options)
             return
-        layout = Layout()
-        layout.split_column(self.children, self.preview)
-        yield from console.render(layout, options)
+        yield from console.render(stack(self.children, self.preview), options)
 
 
 def _make_columns(view: ClusterView) -> list[Column[str]]:

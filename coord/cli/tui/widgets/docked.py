@@ -32,10 +32,19 @@ class Docked:
         max_top_height = max(options.height - len(bottom) - self.min_body_height, 1)
         top = top[:max_top_height]
 
-        layout = Layout()
+        layout = stack()
         if top:
             layout.add_split(Layout(SegmentLines(top, new_lines=True), size=len(top)))
         layout.add_split(Layout(self.body))
         if bottom:
             layout.add_split(Layout(SegmentLines(bottom, new_lines=True), size=len(bottom)))
         yield from console.render(layout, options)
+
+
+def stack(*parts: RenderableType) -> Layout:
+    """Return a layout that divides its height among `parts`, from top to bottom."""
+    # A drawn `Layout` without contents or without parts refers to itself. The view of each old frame would then stay in
+    # memory until the next full garbage collection.
+    layout = Layout(Group())
+    layout.split_column(*parts)
+    return layout

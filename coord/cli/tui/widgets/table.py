@@ -1,7 +1,7 @@
 """A table that scrolls to its selected row, and leaves out columns on narrow screens.
 
-Only the visible rows are laid out, so a list with thousands of rows is drawn as quickly as a short list. Each row is one
-line. rich's `Table` also wraps and aligns cells of several lines, and would need seconds for `--once` with 10,000 rows.
+Only the visible rows are laid out, so a list with thousands of rows is drawn as quickly as a short list. Each row is
+one line. rich's `Table` also handles cells of several lines, and would need seconds for `--once` with 10,000 rows.
 """
 
 from collections.abc import Callable, Iterator, Sequence

@@ -21,6 +21,7 @@ from coord.cli.common.formatting import duration
 from coord.cli.common.znode_documents import to_epoch_ms
 from coord.cli.tui.data.events import describe_end
 from coord.cli.tui.data.view import HistoryGap
+from coord.cli.tui.widgets.docked import stack
 from coord.cli.tui.widgets.names import NameCell
 from coord.cli.tui.widgets.styles import FAILURE_MARK, LABEL, LEADER, TROUBLE
 from coord.cli.tui.widgets.table import MEDIUM, NARROW, USUAL, Column, ScrollingTable
@@ -103,8 +104,7 @@ class TenureTimeline:
         lanes = min(len({name_holder(tenure) for tenure in self.tenures}), height // 3)
         chart_height = lanes + 1  # with the axis
         visible = [self.tenures[position] for position in table.find_visible(height - chart_height)]
-        layout = Layout()
-        layout.split_column(Layout(self.render_chart(visible, lanes), size=chart_height), Layout(table))
+        layout = stack(Layout(self.render_chart(visible, lanes), size=chart_height), Layout(table))
         yield from console.render(layout, options)
 
     def _make_columns(self) -> list[Column[Tenure]]:
