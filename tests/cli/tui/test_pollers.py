@@ -10,7 +10,7 @@ import trio
 from coord.admin.requests import collect_leases
 from coord.cli.common.cluster import ClusterOptions
 from coord.cli.common.survey import NO_ANSWER, NOT_COORD, OTHER_CLUSTER
-from coord.cli.tui.data import pollers
+from coord.cli.tui.data import pollers, znode_cache
 from coord.cli.tui.data.pollers import ANSWER_TIMEOUT, ClusterPoller, open_poller
 from coord.cli.tui.data.samples import Samples
 from coord.cli.tui.data.snapshot import read_snapshot
@@ -218,3 +218,18 @@ async def test_leases_that_acls_hide_have_no_row(remote_address: str, chroot: st
         view, _ = await read_snapshot(ClusterOptions(remote_address + chroot), 0.0)
 
     assert [row.subject for row in view.rows if row.kind != "session"] == [path]
+
+
+@pytest.mark.parametrize("has_time", [True, False])
+async def test_snapshot_reads_all_znodes_or_says_that_it_is_incomplete(
+    coord_address: str, monkeypatch: pytest.MonkeyPatch, has_time: bool
+) -> None:
+    monkeypatch.setattr(znode_cache, "MAX_ZNODES_PER_SAMPLE", 1)
+    monkeypatch.setattr(pollers, "ALL_ZNODES_TIMEOUT", TEST_TIMEOUT if has_time else 0)
+    async with connect(coord_address) as client:
+        for number in range(5):
+            await client.create(f"/online-{number}", ephemeral=True)
+        view, _ = await read_snapshot(ClusterOptions(coord_address), 0.0)
+
+    assert all(row.holders[0].info for row in view.rows if row.path) == has_time
+    assert bool(view.why_incomplete) != has_time

@@ -19,7 +19,7 @@ from coord_protocol.locks import parse_contender
 
 MAX_ZNODES_PER_SAMPLE: Final = 500  # further znodes are read with the following samples
 MAX_CHECKS_PER_SAMPLE: Final = 20
-CONCURRENT_READS: Final = 20
+CONCURRENT_READS: Final = 100  # 10,000 znodes then take 200 round trips
 MAX_DATA_BYTES: Final = 1024  # longer data is not a name, and is not read
 
 
@@ -41,8 +41,15 @@ class ZnodeCache:
     def infos(self) -> dict[str, ZnodeInfo]:
         return {key.path: info for key, info in self._known.items() if info is not None}
 
-    async def update(self, client: Client, leases: Sequence[LeaseInfo], urgent_znodes: Collection[str] = ()) -> bool:
-        """Read new znodes, and forget deleted ones. Return whether more znodes are left for the next call.
+    async def update(
+        self,
+        client: Client,
+        leases: Sequence[LeaseInfo],
+        urgent_znodes: Collection[str] = (),
+        *,
+        reads_all: bool = False,
+    ) -> None:
+        """Read new znodes, up to `MAX_ZNODES_PER_SAMPLE` unless `reads_all` is set, and forget deleted znodes.
 
         If the call is cancelled, the znodes that it has read so far are kept.
         """
@@ -59,9 +66,11 @@ class ZnodeCache:
                     priorities[key] = (path not in urgent_znodes, parse_contender(path) is None, position)
         self._known = {key: info for key, info in self._known.items() if key in present}
         missing = sorted(priorities, key=priorities.__getitem__)
+        if not reads_all:
+            del missing[MAX_ZNODES_PER_SAMPLE:]
 
         # The reader tasks share one iterator. It ends with a few known znodes, in case they were recreated.
-        unread = iter([*missing[:MAX_ZNODES_PER_SAMPLE], *islice(self._known, MAX_CHECKS_PER_SAMPLE)])
+        unread = iter([*missing, *islice(self._known, MAX_CHECKS_PER_SAMPLE)])
 
         async def read_unread() -> None:
             for key in unread:
@@ -73,7 +82,6 @@ class ZnodeCache:
         async with trio.open_nursery() as nursery:
             for _ in range(CONCURRENT_READS):
                 nursery.start_soon(read_unread)
-        return len(missing) > MAX_ZNODES_PER_SAMPLE
 
 
 async def _read_info(client: Client, path: str, known: ZnodeInfo | None) -> ZnodeInfo | None:
