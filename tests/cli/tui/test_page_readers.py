@@ -155,14 +155,14 @@ async def test_summary_ignores_invalid_data_but_no_programming_error(client: Cli
     for data in b"", b"\xff", b"[1]", b"null", b"[" * 100_000:
         for path in "/r", "/r/assignment":
             await client.set(path, data)
-        assert [(await read_summary(client, recipe, 0, 0)).text for recipe in (job, partitions)] == ["", ""]
+        assert [(await read_summary(client, recipe, 0)).text for recipe in (job, partitions)] == ["", ""]
     for path in "/r", "/r/assignment":
         await client.set(path, b'{"worker": 1}')
 
-    assert (await read_summary(client, partitions, 0, 0)).text == ""
+    assert (await read_summary(client, partitions, 0)).text == ""
     await client.set("/r", b'{"period_start_ms": 1}')
     with pytest.raises(TypeError):
-        await read_summary(client, job, 0, "now")
+        await read_summary(client, job, "now")
 
 
 async def test_details_of_a_queue_list_its_items(coord_address: str) -> None:

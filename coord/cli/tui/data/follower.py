@@ -94,9 +94,11 @@ class HistoryFollower:
         unread_ms += [_end_ms(tenure) for changed in self._changed_locks.values() for tenure in changed.lost]
         if unread_ms:
             events.add(make_gap_event(max(unread_ms), "earlier changes are not read yet"))
+        rows = [self._demote_blocked(row) for row in view.rows]
         return replace(
             view,
-            rows=self._summaries.add_to([self._demote_blocked(row) for row in view.rows]),
+            rows=self._summaries.add_to(rows, has_all_holders=not view.why_incomplete),
+            omits_idle_recipes=self._summaries.is_full,
             events=sorted(events),
             losses=sorted(self._lost_tenures.values(), key=lambda tenure: tenure.token, reverse=True),
             last_tokens=dict(self._last_tokens),

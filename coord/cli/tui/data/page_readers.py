@@ -151,7 +151,7 @@ async def _read_entry(client: Client, path: str, known: Entry | None, now_ms: in
     # A summary also depends on descendants and on the time, so it is always read again.
     if entry.recipe is None:
         return entry
-    summary = await read_summary(client, entry.recipe, holders=0, now_ms=now_ms)
+    summary = await read_summary(client, entry.recipe, now_ms)
     return entry._replace(summary=f"{entry.recipe.kind}: {summary.text}")
 
 

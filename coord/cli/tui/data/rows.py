@@ -8,6 +8,7 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from coord.admin import Actor, RecipeKind
+from coord.admin.queues import Section
 from coord.admin.recognition import Recipe, RecipePart, choose_part, decode_name, plain_kind, recognize_ephemeral
 from coord.cli.common.client_names import format_client
 from coord.cli.common.formatting import count
@@ -115,6 +116,15 @@ class Summary(NamedTuple):
 
     oldest_due_age: float = 0.0
     """Seconds for which the oldest due item of a queue has waited for a consumer."""
+
+    items: Mapping[Section, int] | None = None
+    """Number of a queue's items in each state; None for other kinds, and for kazoo's queues."""
+
+    partitions: int | None = None
+    """Number of partitions; None for other kinds."""
+
+    workers: int = 0
+    """Number of workers that share the partitions."""
 
     job_trouble: tuple[tuple[Trouble, str], ...] = ()
     """Each kind of trouble of a periodic job, with its text."""

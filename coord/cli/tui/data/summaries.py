@@ -53,17 +53,29 @@ class Summaries:
         self._unread_jobs: set[Recipe] = set()
         """Jobs that the search has found, until their first summary."""
 
+    @property
+    def is_full(self) -> bool:
+        """Whether further recipes are listed only if they have a holder or trouble."""
+        return len(self._by_recipe) >= MAX_IDLE_RECIPES
+
     def remember(self, recipe: Recipe) -> None:
         """Remember a recipe that the history has shown, so that it is listed although it has no holder now."""
-        if recipe.kind in KINDS_WITH_SUMMARY and len(self._by_recipe) < MAX_IDLE_RECIPES:
+        if recipe.kind in KINDS_WITH_SUMMARY and not self.is_full:
             self._by_recipe.setdefault(recipe, Summary())
 
-    def add_to(self, rows: Sequence[Row]) -> list[Row]:
-        """Return the rows with their summaries, and with a row for each idle recipe and each nearly full quota."""
+    def add_to(self, rows: Sequence[Row], *, has_all_holders: bool) -> list[Row]:
+        """Return the rows with their summaries, and with a row for each idle recipe and each nearly full quota.
+
+        A summary is older or newer than the list of holders, so its number of holders is taken from the row.
+        """
         by_recipe = {Recipe(row.path, row.kind): row for row in rows if row.kind in KINDS_WITH_SUMMARY}
         for recipe, summary in self._by_recipe.items():
             if summary.text:
-                by_recipe[recipe] = by_recipe.get(recipe, Row(*recipe))._replace(summary=summary)
+                row = by_recipe.get(recipe, Row(*recipe))
+                holders = len(row.holders)
+                if summary.items is not None and not has_all_holders:
+                    holders = max(holders, summary.items["held"])
+                by_recipe[recipe] = row._replace(summary=_describe_with_holders(summary, holders))
         others = [row for row in rows if row.kind not in KINDS_WITH_SUMMARY]
         return [*others, *by_recipe.values(), *self._full_quotas]
 
@@ -93,10 +105,10 @@ class Summaries:
     async def update_recipes(self, client: Client, view: ClusterView, seconds: float) -> None:
         """Refresh summaries for about `seconds`, and forget the recipes that no longer need a row."""
         deadline = trio.current_time() + seconds
-        holders = {Recipe(row.path, row.kind): len(row.holders) for row in view.rows if row.kind in KINDS_WITH_SUMMARY}
+        held = {Recipe(row.path, row.kind) for row in view.rows if row.kind in KINDS_WITH_SUMMARY}
         # The servers name the queues that have items, including those that no consumer has ever used.
         queue_paths = within_chroot({path for status in view.statuses for path in status.queues}, view.chroot)
-        in_use = holders.keys() | {Recipe(path, RecipeKind.QUEUE) for path in queue_paths}
+        in_use = held | {Recipe(path, RecipeKind.QUEUE) for path in queue_paths}
         self._unread_jobs -= self._by_recipe.keys()
         new_recipes = sorted((in_use | self._unread_jobs) - self._by_recipe.keys())
 
@@ -108,10 +120,10 @@ class Summaries:
             self._unread_jobs.discard(recipe)
             summary = Summary()
             with trio.fail_after(QUERY_TIMEOUT), suppress(NoAuth):
-                summary = await read_summary(client, recipe, holders.get(recipe, 0), view.wall_ms)
+                summary = await read_summary(client, recipe, view.wall_ms)
 
             # Keep an idle recipe only while there is room. An empty text means that the recipe is gone or unreadable.
-            is_needed = recipe in holders or summary.dead_letters or summary.oldest_due_age or summary.job_trouble
+            is_needed = recipe in held or summary.dead_letters or summary.oldest_due_age or summary.job_trouble
             if summary.text and (is_needed or len(self._by_recipe) <= MAX_IDLE_RECIPES):
                 self._by_recipe[recipe] = summary
             else:
@@ -120,14 +132,14 @@ class Summaries:
                 return
 
 
-async def read_summary(client: Client, recipe: Recipe, holders: int, now_ms: int) -> Summary:
-    """Describe a recipe that has this number of `holders`. The text is "" if its znodes are deleted or invalid."""
+async def read_summary(client: Client, recipe: Recipe, now_ms: int) -> Summary:
+    """Describe a recipe, with partitions as if none were owned. The text is "" if its znodes are deleted or invalid."""
     with suppress(NoNode):
         match recipe.kind:
             case RecipeKind.QUEUE:
                 return await _summarize_queue(client, recipe.path)
             case RecipeKind.PARTITIONS:
-                return await _summarize_partitions(client, recipe.path, holders)
+                return await _summarize_partitions(client, recipe.path)
             case RecipeKind.JOB:
                 return await _summarize_job(client, recipe.path, now_ms)
     return Summary()
@@ -139,11 +151,11 @@ async def _summarize_queue(client: Client, path: str) -> Summary:
     except NoNode:  # the items of kazoo's queue are its children
         _, stat = await client.get(path)
         return Summary(quantity(stat.num_children, "item"))
-    numbers = [f"{count(number)} {state}" for state, number in queue.counts.items() if number]
-    return Summary(", ".join(numbers) or "empty", queue.counts["dead"], (queue.oldest_due_ms or 0) / 1000)
+    summary = Summary("", queue.counts["dead"], (queue.oldest_due_ms or 0) / 1000, queue.counts)
+    return _describe_with_holders(summary, queue.counts["held"])
 
 
-async def _summarize_partitions(client: Client, path: str, holders: int) -> Summary:
+async def _summarize_partitions(client: Client, path: str) -> Summary:
     data, _ = await client.get(join(path, "assignment"))
     assignment = _decode_json(data, dict[str, list[object]])
     if assignment is None:
@@ -151,7 +163,19 @@ async def _summarize_partitions(client: Client, path: str, holders: int) -> Summ
     total = sum(len(partitions) for partitions in assignment.values())
     stat = await client.exists(join(path, "workers"))
     workers = 0 if stat is None else stat.num_children
-    return Summary(f"{count(holders)} of {count(total)} owned, {quantity(workers, 'worker')}")
+    return _describe_with_holders(Summary(partitions=total, workers=workers), 0)
+
+
+def _describe_with_holders(summary: Summary, holders: int) -> Summary:
+    """Return the summary of a queue or of partitions with the text for this number of holders; others as they are."""
+    if summary.items is not None:
+        items = {**summary.items, "held": holders}
+        numbers = [f"{count(number)} {state}" for state, number in items.items() if number]
+        return summary._replace(text=", ".join(numbers) or "empty")
+    if summary.partitions is not None:
+        owned = f"{count(holders)} of {count(summary.partitions)} owned"
+        return summary._replace(text=f"{owned}, {quantity(summary.workers, 'worker')}")
+    return summary
 
 
 async def _summarize_job(client: Client, path: str, now_ms: int) -> Summary:

@@ -65,7 +65,7 @@ class Sample:
     """The ephemeral znodes by path, as far as they have been read."""
 
     is_cut_short: bool = False
-    """Whether `leases` is incomplete. This happens if reading all leases and their znodes would take too long."""
+    """Whether `leases` is incomplete, or `infos` in a snapshot, because reading all of them would take too long."""
 
     is_filtered: bool = False
     """Whether ACLs have hidden a part of a session or lease."""
@@ -285,6 +285,9 @@ class ClusterView:
 
     why_incomplete: str = ""
     """Reason why rows or contenders are missing; "" if the list is complete."""
+
+    omits_idle_recipes: bool = False
+    """Whether there are too many queues, partitions and periodic jobs without holders or trouble to list them all."""
 
     locks_per_second: float | None = None
     """Acquisitions of locks between the last two samples; None without two samples."""

@@ -1,8 +1,12 @@
 """The page with the queues, partitions and periodic jobs."""
 
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
 from functools import partial
+from typing import Final
 
-from rich.console import RenderableType
+from rich.cells import cell_len
+from rich.console import Console, ConsoleOptions, RenderableType, RenderResult
 
 from coord.cli.common.formatting import count, duration
 from coord.cli.tui.data.rows import Row
@@ -11,9 +15,12 @@ from coord.cli.tui.listing import list_jobs, locate_selection
 from coord.cli.tui.state import Sort, UiState
 from coord.cli.tui.widgets.docked import Docked
 from coord.cli.tui.widgets.styles import LABEL, TROUBLE, TROUBLE_MARK
-from coord.cli.tui.widgets.table import NARROW, USUAL, Column, ScrollingTable
+from coord.cli.tui.widgets.table import NARROW, USUAL, Column, ScrollingTable, measure_spare_width
 from coord.cli.tui.widgets.text import make_line, render_list_title
 from coord.cli.tui.widgets.times import format_hold
+
+MIN_STATE_WIDTH: Final = 16  # cells
+MIN_NAME_WIDTH: Final = 12  # cells that the state leaves for a path, and again for a holder
 
 
 def render_jobs(view: ClusterView, state: UiState, *, has_selection: bool = True) -> RenderableType:
@@ -23,6 +30,7 @@ def render_jobs(view: ClusterView, state: UiState, *, has_selection: bool = True
         len(rows),
         len(list_jobs(view, UiState())),
         "last known" if view.are_rows_old else "",
+        "further idle ones may be left out" if view.omits_idle_recipes else "",
         "" if state.sort is Sort.PATH else f"by {state.sort}",
         problem=view.why_incomplete,
         filter_text=state.page.filter_text,
@@ -36,7 +44,7 @@ def render_jobs(view: ClusterView, state: UiState, *, has_selection: bool = True
         Column("holder", _format_holders, min_screen_width=NARROW, is_name=True),
         Column("held", partial(_format_longest_hold, view), width=7, min_screen_width=USUAL, justify="right"),
         Column("remaining", _format_remaining, width=9, min_screen_width=USUAL, justify="right"),
-        Column("state", lambda row: row.summary.text, width=16),
+        Column("state", lambda row: row.summary.text, width=MIN_STATE_WIDTH),
     ]
     table = ScrollingTable(
         columns,
@@ -45,7 +53,36 @@ def render_jobs(view: ClusterView, state: UiState, *, has_selection: bool = True
         row_style=lambda row: TROUBLE if row.trouble else "",
         row_mark=lambda row: TROUBLE_MARK if row.trouble else "",
     )
-    return Docked(table, top=title)
+    return Docked(_WithWholeStates(table), top=title)
+
+
+@dataclass(frozen=True, slots=True)
+class _WithWholeStates:
+    """A table of jobs whose state takes its room from the names, then from the times, and then from the kind."""
+
+    table: ScrollingTable[Row]
+
+    def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
+        kind, path, holder, *times, state = self.table.columns
+        rows = [self.table.rows[position] for position in self.table.find_visible(options.height)]
+        wanted = max((cell_len(row.summary.text) for row in rows), default=0)
+
+        for others in ([kind, path, holder, *times], [kind, path, holder], [path, holder]):
+            room = _measure_room(others, rows, options.max_width)
+            if room >= wanted:
+                break
+        state = replace(state, width=max(min(wanted, room), MIN_STATE_WIDTH))
+        yield from console.render(replace(self.table, columns=[*others, state]), options)
+
+
+def _measure_room(columns: Sequence[Column[Row]], rows: Sequence[Row], width: int) -> int:
+    """Return the cells that remain for the state if the names in `columns` are shortened."""
+
+    def narrow(column: Column[Row]) -> Column[Row]:
+        longest = max([len(column.heading), *(cell_len(str(column.cell(row))) for row in rows)])
+        return replace(column, width=column.width or min(longest, MIN_NAME_WIDTH))
+
+    return measure_spare_width([*map(narrow, columns), Column("state", str)], width)
 
 
 def _format_holders(row: Row) -> str:
