@@ -82,7 +82,8 @@ def _measure_room(columns: Sequence[Column[Row]], rows: Sequence[Row], width: in
         longest = max([len(column.heading), *(cell_len(str(column.cell(row))) for row in rows)])
         return replace(column, width=column.width or min(longest, MIN_NAME_WIDTH))
 
-    return measure_spare_width([*map(narrow, columns), Column("state", str)], width)
+    narrow_columns: list[Column[Row]] = [*map(narrow, columns), Column("state", str)]
+    return measure_spare_width(narrow_columns, width)
 
 
 def _format_holders(row: Row) -> str:

@@ -85,7 +85,7 @@ class ScrollingTable(Generic[T]):
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
         positions = self.find_visible(options.height)
         rows = [self.rows[position] for position in positions]
-        selected = positions.index(self.selected) if self.selected in positions else None
+        selected = None if self.selected is None or self.selected not in positions else self.selected - positions.start
         row_styles = [self.row_style(row) for row in rows]
         marks = [(SELECTED_MARK if line == selected else " ") + self.row_mark(row) for line, row in enumerate(rows)]
         if selected is not None:
