@@ -20,6 +20,10 @@ MAX_PATH_LENGTH: Final = 4096
 MAX_DEPTH: Final = 128
 """Maximum number of components in a path. Each change visits all ancestors, for quotas, watches and sizes."""
 
+_RECIPE_CHARACTERS: Final = 200
+_RECIPE_LEVELS: Final = 4
+"""Upper bounds for the characters and the components that a recipe adds to the path that it is given."""
+
 SEQUENCE_DIGITS: Final = 10
 
 MAX_SEQUENCE: Final = 9_999_999_999
@@ -38,6 +42,27 @@ def is_valid_path(path: str) -> bool:
     (True, False, False)
     """
     return len(path) <= MAX_PATH_LENGTH and path.count("/") <= MAX_DEPTH and _VALID(path) is not None
+
+
+def explain_limits(path: str) -> str:
+    """Return how a refused path exceeds coord's limits, or may exceed them within a recipe; otherwise "".
+
+    >>> explain_limits("/a" * 129), explain_limits("/a")
+    ('the path is too deep: it has 129 components, and the limit is 128, including a chroot', '')
+    """
+    length = len(path)
+    depth = path.count("/")
+    characters = f"it has {length:,} characters, and the limit is {MAX_PATH_LENGTH:,}, including a chroot"
+    components = f"it has {depth:,} components, and the limit is {MAX_DEPTH}, including a chroot"
+    if length > MAX_PATH_LENGTH:
+        return f"the path is too long: {characters}"
+    if depth > MAX_DEPTH:
+        return f"the path is too deep: {components}"
+    if length > MAX_PATH_LENGTH - _RECIPE_CHARACTERS:
+        return f"the path may be too long: {characters}, a sequence number and the names that a recipe adds"
+    if depth > MAX_DEPTH - _RECIPE_LEVELS:
+        return f"the path may be too deep: {components} and the znodes that a recipe adds"
+    return ""
 
 
 def validate_path(path: str) -> None:

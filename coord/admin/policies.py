@@ -42,7 +42,14 @@ from coord_protocol.errors import (
 )
 from coord_protocol.jute import Record
 from coord_protocol.paths import join, parent_of
-from coord_protocol.policies import DataType, Policy, parse_policy, policy_path, subtrees_containing
+from coord_protocol.policies import (
+    DataType,
+    Policy,
+    parse_policy,
+    policy_path,
+    require_short_subtree,
+    subtrees_containing,
+)
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
 from coord_protocol.requests import (
     ANY_VERSION,
@@ -92,6 +99,7 @@ async def set_policy(
     new = parse_policy(str(policy))
     if server_path == "/":
         raise ValueError("the root has no policy: set one for each subtree below it")
+    require_short_subtree(server_path, client.session.chroot.to_client(server_path))
 
     with _time_limit(client, server_path, timeout) as deadline:
         await require_policies(client.session, server_path)

@@ -22,6 +22,7 @@ from coord.core.state.znodes.quotas import LIMITS, MAX_LIMIT, QUOTA_PATH, STATS,
 from coord_client import OPEN_ACL_UNSAFE, Client, Create, Delete, Op, Set
 from coord_protocol.errors import BadVersion, ExtensionUnavailable, NoAuth, NodeExists, NoNode, NotEmpty
 from coord_protocol.paths import parent_of
+from coord_protocol.policies import require_short_subtree
 
 LIMIT: Final = click.IntRange(0, MAX_LIMIT)
 SIZE: Final = ByteSize(0, LIMIT.max)
@@ -72,6 +73,8 @@ def set_(cluster: ClusterOptions, *, path: str, replace: bool, **limits: int | N
     async def write(client: Client) -> None:
         if await client.exists(path) is None:
             raise NoNode(path)
+        if client.session.has_extensions:
+            require_short_subtree(client.session.chroot.to_server(path), path)
         with _explaining_no_auth(path):
             await client.ensure_path(directory, acl=SYSTEM_ACL)
             while True:  # until the command's timeout

@@ -10,7 +10,7 @@ import anyio
 
 from coord_client._checks import Check
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.transaction import Set
+from coord_client._operations.transaction import Set, require_within_limits
 from coord_client._runtime.logs import log
 from coord_client._runtime.retry import retry_forever
 from coord_client.recipes._common.contender import EXCLUSIVE, OwnContender, read_first_contender
@@ -139,6 +139,7 @@ class Worker:
                 schedule = self.schedule if any(self.schedule) else await self.read_noted_schedule() or Schedule()
                 clock = await client.put(clock_path, encode_clock(schedule, claim.schedule))
             except NoNode:
+                require_within_limits(client.session, self.contender.prefix, is_sequence=True)
                 await client.ensure_path(self.path)
                 continue
             silence_ms = 0 if previous_call is None else clock.mtime - previous_call.mtime
