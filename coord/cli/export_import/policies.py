@@ -19,7 +19,7 @@ from coord_client._operations.policies import find_applied_policy, read_policy
 from coord_protocol.errors import BadArguments, BadVersion, NoAuth, NoNode, NotEmpty
 from coord_protocol.multi import Operation
 from coord_protocol.paths import is_within
-from coord_protocol.policies import Policy, explain_refusal, policy_path
+from coord_protocol.policies import SUBTREE_LIMITS, Policy, explain_refusal, policy_path, subtrees_containing
 from coord_protocol.requests import ANY_VERSION, CheckVersionRequest, CreateMode, CreateRequest, OpCode, SetDataRequest
 
 _REMEDY: Final = "--no-policies leaves the file's policies out"
@@ -113,6 +113,8 @@ def _find_conflict(policies: Mapping[str, Policy], subtree: str) -> str | None:
     policy = policies[subtree]
     if subtree == "/":
         return "the cluster's root has no policy"
+    if subtree not in subtrees_containing(subtree):
+        return SUBTREE_LIMITS
     for other_subtree, other in policies.items():
         if other_subtree == subtree:
             continue

@@ -4,6 +4,7 @@ from typing import IO, NamedTuple
 
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.export_import.document import Content, parse_document
+from coord.cli.export_import.reading import read_export
 from coord.cli.export_import.sequences import complete_sequences
 from coord.core.state.znodes.znode import APPS_PATH
 from coord_protocol.paths import is_within, split
@@ -23,10 +24,12 @@ def read_source(file: IO[bytes], path: str | None, chroot: str, *, with_acls: bo
     """Read a file for an import into `path`, or into the exported path. Raises `Failure`."""
     name = getattr(file, "name", "stdin")
     try:
-        document = parse_document(file.read())
+        document = parse_document(read_export(file))
     except ValueError as error:
         message = f"{name}: {error}; `coord export` shows the form of this file"
         raise Failure(message, ExitCode.USAGE) from None
+    except MemoryError:
+        raise Failure(f"{name}: does not fit into memory; import its subtrees one by one", ExitCode.USAGE) from None
     root = path or document.path
 
     def to_full_path(relative_path: str) -> str:
