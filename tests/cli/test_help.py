@@ -120,7 +120,7 @@ def test_unknown_command_gets_suggestion(typed: str, meant: str) -> None:
         ("put /a b --if-exists --acl world:anyone:r", "and --acl for a new one"),
         ("get /a --stat --reads any", "--stat excludes --reads"),
         ("ls --tree --long", "excludes --long"),
-        ("ls --tree --at 7", "excludes --long and --at"),
+        ("ls --tree --at 7", "excludes --long, --data and --at"),
         ("ls --depth 1", "need --tree"),
         ("verify", "give either"),
         ("verify . --log", "give either"),

@@ -196,3 +196,22 @@ def test_discovery_continues_through_an_outage_and_a_deletion(host: Host) -> Non
             host.coord("put", "/services/greeter/after-deletion", "")
             prints("skipping after-deletion")
             prints("hello from a")
+
+
+def test_shell_discovery_follows_registrations_and_expiries(host: Host) -> None:
+    register, script, watch = shell_blocks("coord/docs/guides/groups.md")
+    quick_register = register.replace("sleep 3", "sleep 0.2").replace("--ttl 15", "--ttl 5")
+    host.install_script("register.sh", f"#!/bin/sh\n{quick_register}")
+    host.install_script("upstreams.sh", script)
+    host.install_script("curl", "#!/bin/sh\ntest ! -e unhealthy")
+    host.install_script("nginx", '#!/bin/sh\necho "reloading [$(cat web.conf)]"')
+
+    with host.serving(), host.running(watch.strip()) as prints, host.running("./register.sh"):
+        prints("reloading [server 10.0.0.7:8080;]")
+
+        host.coord("put", "/services/web/malformed", "10.0.0.9:80; }\nweb-3\t10.0.0.9:80")
+        host.coord("put", "/services/web/web-2", "10.0.0.8:8080")
+        prints("reloading [server 10.0.0.7:8080;\nserver 10.0.0.8:8080;]")
+
+        (host.directory / "unhealthy").touch()
+        prints("reloading [server 10.0.0.8:8080;]")

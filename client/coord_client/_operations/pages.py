@@ -91,20 +91,26 @@ class ChildPages:
 
         Return None for a CRDT znode whose children have no index. No multi can change such a znode.
         """
-        names: list[str] = []
-        while True:
-            # Pages come in descending order. Otherwise the loop would follow a producer of sequential znodes forever.
-            last_name = names[-1] if names else ""
-            body = ReadChildrenRequest(self._server_path, last_name, omits_data=True).encode()
-            answer = await self._session.call(
-                Request(OpCode.READ_CHILDREN, body, self._server_path, is_repeatable=True)
-            )
-            found = ChildrenData.decode(answer.frame, ANSWER_OFFSET)
-            names += found.names
-            if not found.has_more:
-                return names[::-1]
-            if not found.names:  # an empty page with `has_more` means that there is no index
-                return None
+        children = await read_children(self._session, self._server_path, omits_data=True)
+        return None if children is None else children.names[::-1]
+
+
+async def read_children(session: Session, server_path: str, *, omits_data: bool) -> ChildrenData | None:
+    """Return all pages of readChildren as one page; None for a CRDT znode whose children have no index."""
+    children = ChildrenData([], [], [], has_more=False)
+    while True:
+        # Pages come in descending order. Otherwise the loop would follow a producer of sequential znodes forever.
+        last_name = children.names[-1] if children.names else ""
+        body = ReadChildrenRequest(server_path, last_name, omits_data).encode()
+        answer = await session.call(Request(OpCode.READ_CHILDREN, body, server_path, is_repeatable=True))
+        page = ChildrenData.decode(answer.frame, ANSWER_OFFSET)
+        children.names += page.names
+        children.data += page.data
+        children.mzxids += page.mzxids
+        if not page.has_more:
+            return children
+        if not page.names:  # an empty page with `has_more` means that there is no index
+            return None
 
 
 async def read_leases(session: Session, kind: str, found: list[LeaseInfo], *, with_znodes: bool) -> None:

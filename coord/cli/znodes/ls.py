@@ -1,41 +1,37 @@
 """`coord ls`: list znodes."""
 
 import json
+import re
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final
 
 import click
 
 from coord.admin import Admin
-from coord.admin.requests import read_ttl_ms
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.formatting import duration
-from coord.cli.common.lines import print_lines
+from coord.cli.common.lines import print_lines, print_rows
 from coord.cli.common.tables import PlainTable
-from coord.cli.common.time_options import TypedMoment, at_option, read_past, resolve_moment
-from coord.cli.common.znode_documents import format_id, format_local_time, stat_document
+from coord.cli.common.time_options import TypedMoment, at_option, resolve_moment
+from coord.cli.common.znode_documents import data_document, format_id, format_local_time, stat_document
 from coord.cli.common.znode_paths import znode_path
-from coord_client import Client, Stat
+from coord.cli.znodes.children import Child, read_past_children, read_present_children
+from coord_client import Client
 from coord_client._runtime.concurrency import for_each
 from coord_protocol.errors import NoAuth, NoNode
-from coord_protocol.paths import join, split
+from coord_protocol.marks import strip_mark
+from coord_protocol.paths import join
+from coord_protocol.printable import printable
 
 MAX_DEPTH: Final = 100  # levels of --tree; a deeper tree is unreadable, and Python's recursion depth is limited
 DEFAULT_MAX_ZNODES: Final = 1000  # znodes of --tree
 NOT_PERMITTED: Final = -1
 """Value of `Branch.hidden`, also in the output of `--json`, if the ACL forbids listing the znode's children."""
 
-
-class _Child(NamedTuple):
-    """One line of --long."""
-
-    name: str
-    stat: Stat | None
-    """None if the child's ACL forbids reading it."""
-    ttl_ms: int | None = None
+_CONTROL_CHARACTERS: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]+")
 
 
 @click.command()
@@ -43,6 +39,7 @@ class _Child(NamedTuple):
 @click.option(
     "-l", "--long", "is_long", is_flag=True, help="Also show version, size, children, owner or TTL, and time of change."
 )
+@click.option("--data", "with_data", is_flag=True, help="Also print the data of each child, after a tab.")
 @click.option("--tree", is_flag=True, help="Draw the znode and its descendants, level by level until --max is reached.")
 @click.option("--depth", type=click.IntRange(1, MAX_DEPTH), help="With --tree: number of levels below PATH to show.")
 @click.option(
@@ -57,6 +54,7 @@ def ls(
     *,
     path: str,
     is_long: bool,
+    with_data: bool,
     tree: bool,
     depth: int | None,
     max_znodes: int | None,
@@ -65,10 +63,14 @@ def ls(
 ) -> None:
     """List the children of a znode, one per line, sorted by name. With --tree, draw all its descendants.
 
-    Exits with 1 if the znode does not exist. --long with --at reads the whole subtree.
+    --data prints each value in one line: without its final newline, and with escapes such as `\\n` for control
+    characters and binary data. Add --json for the exact bytes. If an ACL hides a child's data, the line has only the
+    name, and `data` is null in JSON. A long list is read in several requests, so it may mix older and newer values.
+
+    Exits with 1 if the znode does not exist. With --at, --long and --data read the whole subtree.
     """
-    if tree and (is_long or at is not None):
-        raise click.UsageError("--tree shows only the current names, and excludes --long and --at")
+    if tree and (is_long or with_data or at is not None):
+        raise click.UsageError("--tree shows only the current names, and excludes --long, --data and --at")
     if not tree and (depth or max_znodes):
         raise click.UsageError("--depth and --max need --tree")
     read = partial(cluster.read, is_list=True, path=path if at is None else None)
@@ -79,70 +81,64 @@ def ls(
         moment = await resolve_moment(client, path, "--at", at)
         return await Admin(client).history.children(path, at=moment)
 
-    async def read_with_stats(client: Client) -> list[_Child]:
+    async def read_details(client: Client) -> list[Child]:
         if at is None:
-            return await _read_children_with_stats(client, path)
-        return await _read_past_children(client, path, at)
+            return await read_present_children(client, path, with_stats=is_long, with_data=with_data)
+        return await read_past_children(client, path, at, with_data=with_data)
 
     if tree:
         root = read(lambda client: read_tree(client, path, depth or MAX_DEPTH, max_znodes or DEFAULT_MAX_ZNODES))
         print_lines([json.dumps(asdict(root))] if as_json else [root.path, *_draw_branch(root, "")])
         return
 
-    if not is_long:
+    if not is_long and not with_data:
         names = sorted(read(read_names))
         print_lines([json.dumps(names)] if as_json else names)
         return
 
-    children = read(read_with_stats)
+    children = read(read_details)
     if as_json:
-        documents = []
-        for name, stat, ttl_ms in children:
-            stat_fields = stat_document(stat, ttl_ms) if stat else {}
-            documents.append({"name": name, **stat_fields})
-        click.echo(json.dumps(documents))
+        click.echo(json.dumps([_build_document(child, is_long=is_long, with_data=with_data) for child in children]))
+    elif is_long:
+        _build_table(children, with_data=with_data).print()
     else:
-        _build_table(children).print()
+        print_rows([name] if data is None else [name, _format_value(data)] for name, data, _, _ in children)
+    if with_data and (hidden := sum(child.data is None for child in children)):
+        click.echo(f"warning: ACLs hide the data of {hidden:,} of {len(children):,} children", err=True)
 
 
-async def _read_children_with_stats(client: Client, path: str) -> list[_Child]:
-    """Return the children sorted by name."""
-    found: dict[str, _Child] = {}
+def _format_value(data: bytes) -> str:
+    r"""Return a child's data in one line. Backslashes stay as they are, so that JSON remains valid.
 
-    async def read_stat(name: str) -> None:
-        try:
-            if stat := await client.exists(join(path, name)):  # None if it was deleted meanwhile
-                ttl_ms = await read_ttl_ms(client, join(path, name))
-                found[name] = _Child(name, stat, ttl_ms)
-        except NoAuth:
-            found[name] = _Child(name, stat=None)
-
-    await for_each(await client.get_children(path, in_pages=True), read_stat)
-    return sorted(found.values())
+    >>> print(_format_value(b"one\ttwo\n\x1b[2J\xff\n"))
+    one\ttwo\n\x1b[2J\xff
+    """
+    text = strip_mark(data).removesuffix(b"\n").decode(errors="backslashreplace")
+    return _CONTROL_CHARACTERS.sub(lambda found: printable(found[0]), text)
 
 
-async def _read_past_children(client: Client, path: str, at: TypedMoment) -> list[_Child]:
-    znodes = await read_past(client, path, at, recursive=True)
-    del znodes[path]
-    children: list[_Child] = []
-    for descendant, znode in znodes.items():
-        parent, name = split(descendant)
-        if parent == path:
-            children.append(_Child(name, znode.stat))
-    return sorted(children)
+def _build_document(child: Child, *, is_long: bool, with_data: bool) -> dict[str, object]:
+    document: dict[str, object] = {"name": child.name}
+    if with_data:
+        document |= {"data": None} if child.data is None else data_document(child.data)
+    if is_long and child.stat is not None:
+        document |= stat_document(child.stat, child.ttl_ms)
+    return document
 
 
-def _build_table(children: list[_Child]) -> PlainTable:
-    table = PlainTable("version", "bytes", "children", "owner", "modified", "name", numbers=3)
-    for name, stat, ttl_ms in children:
+def _build_table(children: list[Child], *, with_data: bool) -> PlainTable:
+    last_columns = ["name", "data"] if with_data else ["name"]
+    table = PlainTable("version", "bytes", "children", "owner", "modified", *last_columns, numbers=3)
+    for name, data, stat, ttl_ms in children:
+        last_cells = [name, _format_value(data or b"")] if with_data else [name]
         if stat is None:
-            table.add_row("?", "?", "?", "?", "(not permitted)", name)
+            table.add_row("?", "?", "?", "?", "(not permitted)", *last_cells)
             continue
         owner = format_id(stat.ephemeral_owner) if stat.ephemeral_owner else "-"
         if ttl_ms is not None:
             owner = f"ttl={duration(ttl_ms / 1000)}".replace(" ", "")  # scripts split the line at spaces
         numbers = (str(stat.version), str(stat.data_length), str(stat.num_children))
-        table.add_row(*numbers, owner, format_local_time(stat.mtime), name)
+        table.add_row(*numbers, owner, format_local_time(stat.mtime), *last_cells)
     return table
 
 
