@@ -9,8 +9,9 @@ printable   escapes untrusted text for terminals and logs
 paths       rules for znode paths
 address     server addresses in the form HOST:PORT
 dns         host name lookups
-renewable   certificates and passwords that are reloaded; only this module, `dns` and `text_files` do I/O
-text_files  the reading of settings, profiles and passwords
+renewable   certificates and passwords that are reloaded; only this module, `dns` and the next two do I/O
+text_files  the reading of settings, profiles, passwords and certificates, up to a limit
+platform    features that only some systems have
 jute        the encoding; codecs are compiled from the declarations of records
 records     Stat, ACL, watch events
 acls        how a znode inherits an ACL, and whether one ACL is within another

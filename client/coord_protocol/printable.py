@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 from typing import Final
 
 _LAST_MS: Final = int(datetime(9999, 1, 1, tzinfo=UTC).timestamp()) * 1000
+_KEPT_CHARACTERS: Final = 100  # at each end of a long value
 
 
 def printable_time(milliseconds: int) -> datetime:
@@ -32,6 +33,16 @@ def printable(text: str) -> str:
     if text.isprintable():
         return text
     return "".join(map(_escape_unprintable, text))
+
+
+def short_repr(value: object) -> str:
+    """Return `repr(value)` for an error message, without the middle of a very long value.
+
+    >>> short_repr("5x"), len(short_repr("5" * 30_000))
+    ("'5x'", 201)
+    """
+    text = repr(value)
+    return text if len(text) <= 2 * _KEPT_CHARACTERS else f"{text[:_KEPT_CHARACTERS]}…{text[-_KEPT_CHARACTERS:]}"
 
 
 def _escape_unprintable(character: str) -> str:

@@ -20,6 +20,7 @@ from anyio.from_thread import start_blocking_portal
 from coord.cli import COMMANDS, SECTIONS, LazyGroup
 from coord.cli.common.cluster import ClusterOptions, SharedSession, cluster_options
 from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
+from coord.cli.common.lines import read_line
 from coord.cli.completion import answer
 from coord.platform import optional_module
 from coord.platform.unix_tool import checking_for_signals, is_ending
@@ -75,7 +76,7 @@ def shell(cluster: ClusterOptions, *, script: IO[bytes] | None) -> None:
 
 
 def _run_script(commands: click.Group, script: IO[bytes]) -> int:
-    for number, data in enumerate(script, start=1):
+    for number, data in enumerate(iter(lambda: read_line(script), b""), start=1):
         # `os.fsdecode` would raise on Windows for a script in a legacy code page.
         line = data.removeprefix(BOM_UTF8).decode(sys.getfilesystemencoding(), "surrogateescape")
         if line.strip() in EXIT_COMMANDS:

@@ -23,7 +23,7 @@ from coord.server.configuration.environment import settings_in
 from coord.server.configuration.settings import DEFAULT_CLIENT_ADDRESS
 from coord_protocol.address import Address
 from coord_protocol.dns import SHORT_LOOKUP_TIMEOUT, connect_blocking
-from coord_protocol.text_files import read_text
+from coord_protocol.text_files import read_toml
 
 TIMEOUT: Final = 4.0  # seconds to connect, and again to answer; together less than the timeout in the Dockerfile
 READ_BYTES: Final = 64 * 1024  # more than any answer, because unread data would reset the connection
@@ -49,7 +49,7 @@ def probe(address: Address, request: bytes) -> None:
 
 
 def main(file: Path) -> None:
-    file_settings = tomli.loads(read_text(file)) if file.exists() else {}
+    file_settings = read_toml(file, tomli.loads) if file.exists() else {}
     defaults = {"client": str(DEFAULT_CLIENT_ADDRESS)}
     settings = defaults | file_settings | settings_in(os.environ)
     # The environment yields dotted keys, whereas the file has nested tables.

@@ -6,16 +6,20 @@ from pathlib import Path
 
 import pytest
 
+from coord.cli.common import lines
+from coord.cli.export_import import reading
+from coord.core import config
 from coord.core.config import RETAINED_LOG_BYTES, SNAPSHOT_LOG_BYTES, HistorySettings, Limits
 from coord.core.frontend.handlers import multi_read
 from coord.core.state.history.change_history import MEMORY_BYTES
 from coord.core.state.log import command_bodies
 from coord.core.state.sessions import leases
 from coord.core.state.znodes import acl, system
+from coord.server.configuration import durations
 from coord.server.network.admission import MAX_HANDSHAKES
 from coord.testing.local.ports import free_ports
 from coord_protocol import leases as lease_requests
-from coord_protocol import multi, paths, policies, records
+from coord_protocol import multi, paths, policies, records, text_files
 from tests.cli.setup.clusters import local_hosts
 from tests.compatibility.foreign.clients import ZKCLI
 from tests.docs.reader import (
@@ -45,6 +49,8 @@ def test_tables_of_limits_match_the_code() -> None:
     settings |= {f"history.{name}": getattr(HistorySettings(), name) for name in ("memory_bytes", "max_bytes")}
     limits = settings | {"MAX_HANDSHAKES": MAX_HANDSHAKES}
     for module in acl, command_bodies, lease_requests, leases, multi, multi_read, paths, policies, records, system:
+        limits |= vars(module)
+    for module in config, durations, lines, reading, text_files:
         limits |= vars(module)
     table = (ROOT / "coord/docs/guarantees/limits.md").read_text()
     rows = re.findall(r"^\|[^|]+\| ([\d,]+) ?(\w*) \| `([\w.]+)` \|", table, re.MULTILINE)

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from coord_client._profiles.values import KEYS, LIST_KEYS, TLS_FILE_KEYS, parse_option
-from coord_protocol.text_files import NotUtf8, read_text
+from coord_protocol.text_files import NotUtf8, read_toml
 
 DEFAULT_PROFILE: Final = "default"
 
@@ -76,7 +76,7 @@ def _is_world_readable(file: Path) -> bool:
 
 def _read_file(file: Path) -> dict[str, dict[str, object]]:
     try:
-        profiles = tomllib.loads(read_text(file))
+        profiles = read_toml(file, tomllib.loads)
     except OSError as error:
         raise ValueError(f"{file}: {error.strerror}; profiles are read from this file") from None
     except NotUtf8 as error:

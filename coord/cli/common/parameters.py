@@ -7,8 +7,9 @@ from typing import TYPE_CHECKING, Final, TypeVar, cast
 
 import click
 
-from coord.server.configuration.durations import parse_duration
+from coord.server.configuration.durations import MAX_QUANTITY_LENGTH, parse_duration
 from coord.server.configuration.sizes import parse_size
+from coord_protocol.printable import short_repr
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
@@ -150,11 +151,10 @@ def parse_zxid(text: str) -> int:
     (26, 26)
     """
     if not is_zxid(text):
-        raise ValueError(f"{text!r}: expected a zxid, such as the mzxid of `coord get --stat`")
+        raise ValueError(f"{short_repr(text)}: expected a zxid, such as the mzxid of `coord get --stat`")
     base = 16 if "x" in text.lower() else 10
-    zxid = int(text, base)
-    if zxid >= 2**63:
-        raise ValueError(f"{text!r}: a zxid has at most 63 bits")
+    if len(text) > MAX_QUANTITY_LENGTH or (zxid := int(text, base)) >= 2**63:
+        raise ValueError(f"{short_repr(text)}: a zxid has at most 63 bits")
     return zxid
 
 

@@ -17,6 +17,7 @@ from coord.cli.common.parameters import Parsed, is_zxid, parse_zxid
 from coord.cli.common.znode_documents import format_local_time, to_epoch_ms
 from coord.server.configuration.durations import parse_duration
 from coord_client import Client
+from coord_protocol.printable import short_repr
 
 FORMS: Final = "a zxid, a time such as 14:30 or 2025-03-01T14:30Z, or a duration such as 2h"
 
@@ -44,7 +45,7 @@ def parse_moment(text: str) -> TypedMoment:
             with suppress(ValueError):
                 return timedelta(seconds=parse_duration(iso.removesuffix(" ago")))
         return datetime.fromisoformat(iso)
-    raise ValueError(f"{text!r}: expected {FORMS}")
+    raise ValueError(f"{short_repr(text)}: expected {FORMS}")
 
 
 def resolve_time(moment: datetime | time | timedelta, now: datetime) -> datetime:

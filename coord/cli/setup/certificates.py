@@ -22,6 +22,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from coord.cli.common.exit_codes import ExitCode, Failure
+from coord_protocol.text_files import read_bytes
 
 LIFETIME: Final = timedelta(days=365)
 CA_LIFETIME: Final = timedelta(days=3650)
@@ -44,7 +45,7 @@ class Authority:
         """Read the files of a CA. Raises `Failure` or `OSError`."""
         ca_certificate = _read_certificate(certificate)
         with suppress(ValueError, TypeError):  # the file has no key, or an encrypted key
-            private = serialization.load_pem_private_key(key.read_bytes(), None)
+            private = serialization.load_pem_private_key(read_bytes(key), None)
             if isinstance(private, ec.EllipticCurvePrivateKey) and private.public_key() == ca_certificate.public_key():
                 return cls(ca_certificate.subject, private)
         raise Failure(f"{key}: not the key that `coord init` wrote for {certificate}; restore both files", ExitCode.NO)
@@ -72,7 +73,7 @@ class Authority:
         Return None unless the file contains exactly one certificate, signed by this CA, and that certificate's key. The
         CA's own file needs no key. Without these checks, write access to a file would be enough to get any identity.
         """
-        content = file.read_bytes()
+        content = read_bytes(file)
         try:
             (old,) = x509.load_pem_x509_certificates(content)
             self.key.public_key().verify(old.signature, old.tbs_certificate_bytes, ec.ECDSA(hashes.SHA256()))
@@ -151,7 +152,7 @@ def read_identity(file: Path) -> str:
 
 def _read_certificate(file: Path) -> x509.Certificate:
     try:
-        return x509.load_pem_x509_certificates(file.read_bytes())[0]
+        return x509.load_pem_x509_certificates(read_bytes(file))[0]
     except (ValueError, x509.InvalidVersion):
         raise Failure(f"{file}: expected a certificate in PEM; restore the file", ExitCode.NO) from None
 

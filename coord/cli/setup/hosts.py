@@ -15,7 +15,7 @@ from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.setup.folder import encode_toml
 from coord.core.raft.membership import MAX_MEMBER_ID
 from coord_protocol.address import MAX_PORT, Address
-from coord_protocol.text_files import NotUtf8, read_text
+from coord_protocol.text_files import NotUtf8, read_toml
 
 HOSTS: Final = "hosts.toml"
 
@@ -99,7 +99,7 @@ class Hosts:
         """Read the list in a cluster's folder. Raises `Failure`."""
         file = folder / HOSTS
         try:
-            document = tomli.loads(read_text(file))
+            document = read_toml(file, tomli.loads)
             return cls._from_document(document)
         except OSError as error:
             remedy = f"if --folder is right, restore the file from a copy, or write it with {_FORMAT}"
@@ -122,7 +122,10 @@ class Hosts:
         for member, address in members.items():
             if not 0 < member <= MAX_MEMBER_ID or not address.port:
                 raise ValueError(f"expected {_FORMAT}")
-        applications = msgspec.convert(document.get("applications"), _Applications | None)
+        try:
+            applications = msgspec.convert(document.get("applications"), _Applications | None)
+        except msgspec.ValidationError as error:
+            raise ValueError(f"applications: expected a table with lists of subjects: {error}") from None
         return cls(members, [parse_alias(str(alias)) for alias in aliases], applications)
 
     def encode(self) -> bytes:

@@ -25,6 +25,7 @@ from coord.cli.setup.folder import (
 )
 from coord.cli.setup.hosts import HOSTS, Hosts
 from coord.cli.setup.subjects import record_unlisted
+from coord_protocol.text_files import read_bytes
 
 _CA_FILES: Final = (CLIENTS_CA, "members-ca.pem")
 _MEMBER_FILES: Final = ("server.pem", "peer.pem", *_CA_FILES)
@@ -122,7 +123,7 @@ def _is_needed(file: Path) -> bool:
     if os.path.isdir(folder) and not os.access(folder, os.X_OK):
         return True
     documents = [folder / name for name in ("coord.toml", PROFILE) if _is_readable(folder / name)]
-    return any(f'"{file.name}"'.encode() in document.read_bytes() for document in documents)
+    return any(f'"{file.name}"'.encode() in read_bytes(document) for document in documents)
 
 
 def _reissue(
@@ -183,7 +184,7 @@ def _read_servers(profile: Path) -> str | None:
     """Return the first value of `servers` in a file; None if the file is unreadable, or has no such value."""
     if not _is_readable(profile):
         return None
-    match = re.search(rb'(?m)^servers = "([ -~]*?)"', profile.read_bytes())  # printable ASCII
+    match = re.search(rb'(?m)^servers = "([ -~]*?)"', read_bytes(profile))  # printable ASCII
     if match is None or not match[1]:
         return None
     return match[1].decode()
@@ -194,7 +195,7 @@ def _set_keys(file: Path, values: Mapping[str, str]) -> None:
     if not file.is_file():
         return
 
-    old_content = file.read_bytes()
+    old_content = read_bytes(file)
     content = old_content
     for key, value in values.items():
         pattern = rf'(?m)(?:^|(?<=^\xef\xbb\xbf)){re.escape(key)} = ".*?"'  # a byte order mark may begin the first line

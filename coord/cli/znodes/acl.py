@@ -9,7 +9,7 @@ import click
 
 from coord.cli.common.acl_option import acl_documents, acl_entry
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option, or_as_operator
-from coord.cli.common.lines import print_lines
+from coord.cli.common.lines import print_lines, read_line
 from coord.cli.common.parameters import VERSION
 from coord.cli.common.znode_documents import stat_document
 from coord.cli.common.znode_paths import path_argument
@@ -103,7 +103,7 @@ def digest(*, user: str) -> None:
     elif click.get_current_context().find_object(ClusterOptions):  # inside `coord shell`
         raise click.UsageError("commands in the shell cannot read stdin: run `coord acl digest` outside")
     else:
-        password = sys.stdin.buffer.readline().removeprefix(BOM_UTF8).rstrip(b"\r\n")
+        password = read_line(sys.stdin.buffer).removeprefix(BOM_UTF8).rstrip(b"\r\n")
 
     if not password:
         raise click.UsageError("the password is empty; write it to stdin")

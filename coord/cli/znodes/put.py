@@ -17,6 +17,7 @@ from coord.cli.common.parameters import VERSION, Duration, TakesNegativeValue
 from coord.cli.common.parents import create_guarding_parents
 from coord.cli.common.znode_documents import stat_document
 from coord.cli.common.znode_paths import znode_path
+from coord.core.config import LARGEST_FRAME_BYTES, MAX_FRAME_BYTES
 from coord.core.state.znodes.acl import digest_of, fix_up, shown_to
 from coord_client import ACL, OPEN_ACL_UNSAFE, Client, Stat
 from coord_client._operations.policies import read_crdt_type
@@ -42,7 +43,14 @@ def _read_value(value: str | None, file: IO[bytes] | None) -> bytes | None:
     if value == "-":
         file = sys.stdin.buffer
     if file is not None:
-        return file.read()
+        data = file.read(LARGEST_FRAME_BYTES + 1)
+        if len(data) > LARGEST_FRAME_BYTES:
+            raise Failure(
+                f"the value is too large: it has more than {LARGEST_FRAME_BYTES:,} bytes, and a server's limit is"
+                f" {MAX_FRAME_BYTES:,} by default; store the data elsewhere, and write its address",
+                ExitCode.USAGE,
+            )
+        return data
     if value is not None:
         return value.encode(errors="surrogateescape")
     return None

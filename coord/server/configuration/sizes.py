@@ -4,6 +4,8 @@ import re
 from decimal import Decimal
 from typing import Final
 
+from coord.server.configuration.durations import quantity_text
+
 EXPECTED_SIZE: Final = "a whole number of bytes, or a size such as 500kB, 2MB or 1.5GiB"
 
 _SIZE: Final = re.compile(r"([0-9][0-9_]*(?:\.[0-9]+)?) ?(?:([kmgt])(i?))?b?", re.IGNORECASE)
@@ -16,7 +18,7 @@ def parse_size(value: object) -> int:
     >>> parse_size("2MB"), parse_size("1.5 KiB"), parse_size("1Gi"), parse_size(512)
     (2000000, 1536, 1073741824, 512)
     """
-    if found := _SIZE.fullmatch(str(value).strip()):
+    if found := _SIZE.fullmatch(quantity_text(value)):
         number, prefix, is_binary = found.groups()
         base = 1024 if is_binary else 1000
         exponent = "kmgt".index(prefix.lower()) + 1 if prefix else 0

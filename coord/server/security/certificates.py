@@ -13,6 +13,7 @@ from coord.server.security.member_cas import refuse_shared_ca
 from coord.server.security.secret_files import SecretFiles
 from coord.server.security.tls import CaKeys
 from coord.server.security.validity import HOW_TO_RENEW, read_certificates, read_validities
+from coord_protocol.text_files import limited_file
 from coord_protocol.tls_errors import find_ca_problem, find_certificate_problem, is_key_mismatch
 
 
@@ -69,7 +70,8 @@ def create_context(
     try:
         # With an empty password, loading an encrypted key fails. Without any password, OpenSSL would ask for one at the
         # terminal.
-        context.load_cert_chain(cert, key, password="")
+        with limited_file(key) as key_name:
+            context.load_cert_chain(cert, key_name, password="")
     except OSError as error:
         if (problem := find_certificate_problem(error)) is not None:
             raise _build_config_error(f"{table}.cert", cert, error, problem) from error
@@ -135,7 +137,8 @@ def _try_handshake(settings: TlsSettings, context: ssl.SSLContext) -> None:
 
 def _trust(context: ssl.SSLContext, name: str, path: Path) -> None:
     try:
-        context.load_verify_locations(path)
+        with limited_file(path) as file_name:
+            context.load_verify_locations(file_name)
     except OSError as error:
         raise _build_config_error(name, path, error, "expected certificates in PEM, in a UTF-8 file") from error
 

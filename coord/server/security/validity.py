@@ -14,6 +14,7 @@ from typing import Final
 from coord.core.status import CertificateStatus
 from coord.server.configuration.settings import ConfigError, PeerTls, TlsSettings
 from coord.server.security.distinguished_names import read_issuer, read_period, read_public_key, read_subject
+from coord_protocol.text_files import read_bytes
 
 DAY: Final = 86_400
 TIME_TO_RENEW: Final = 14 * DAY  # automatic renewal happens weeks before expiry, so with 14 days left it has failed
@@ -38,7 +39,7 @@ def read_validities(settings: TlsSettings | PeerTls, table: str) -> tuple[Certif
 def read_certificates(setting: str, path: Path) -> list[bytes]:
     """Return a PEM file's certificates in DER format, without those that coord cannot parse. Raises `ConfigError`."""
     try:
-        text = path.read_bytes()
+        text = read_bytes(path)
     except OSError as error:
         raise ConfigError(f"{setting} = {str(path)!r}: {error.strerror}; give a readable file") from error
     certificates = []
