@@ -31,6 +31,7 @@ from tests.docs.reader import shell_environment
         "coord import huge",
         "cat /dev/zero | coord import -",
         "coord shell /dev/zero",
+        "mkdir version-2; mv huge version-2/snapshot.1; coord admin migrate . --log-dir version-2 --data new",
         "coord acl digest ann < huge",
         "coord get /a --profile ./huge",
         "coord get /a --tls-ca huge",

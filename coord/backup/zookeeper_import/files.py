@@ -201,7 +201,10 @@ class ServerFiles:
                 f"{path} is compressed with snappy, which coord cannot read: start the server with"
                 " -Dzookeeper.snapshot.compression.method=gz, and stop it when it has written a new one"
             )
-        content = unpack(path.read_bytes(), name.endswith(".gz"))
+        try:
+            content = unpack(path.read_bytes(), name.endswith(".gz"))
+        except MemoryError:
+            raise BootstrapError(f"{path} does not fit into memory: raise this process's memory limit") from None
         tree = OldTree()
         fuzzy_end = read_snapshot(content, tree)
         digest = None if fuzzy_end is None else fuzzy_end.digest
