@@ -9,10 +9,11 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
+import pytest
 import trio
 
 from coord.admin import Admin
-from coord_client import ACL, Client, Create, Delete
+from coord_client import ACL, Client, Create, Delete, InvalidRecord
 from coord_protocol.records import Permission
 from tests.cli.commands import Shell
 
@@ -36,6 +37,11 @@ POLICIES: Final = {
 @dataclass
 class Account:
     balance: int = 0
+
+
+@dataclass
+class AccountWithoutBalance:
+    name: str = ""
 
 
 async def coord(servers: str, *arguments: object) -> bytes:
@@ -66,6 +72,8 @@ async def _write_znodes(client: Client, root: str) -> None:
     await client.create(f"{root}/container", container=True)
     await client.create(f"{root}/container/child")
     await client.create(f"{root}/expiring", ttl=YEAR)
+    await client.create(f"{root}/deleted", ttl=YEAR)  # the history keeps its TTL
+    await client.delete(f"{root}/deleted")
     lease = client.lock(f"{root}/reserved").lease(root)
     await lease.acquire(ttl=YEAR)
     await lease.create(f"{root}/leased")
@@ -80,7 +88,9 @@ async def _write_recipes(client: Client, root: str) -> None:
         async with queue.take():
             raise KeyError("bug")
     await queue.put(b"urgent", priority=1)
-    await client.counter(f"{root}/counter").add(5)
+    await client.queue(f"{root}/marked", Account).put_all([Account(), Account(1)])
+    await client.counter(f"{root}/counter", ttl=YEAR).add(2)
+    await client.counter(f"{root}/counter", ttl=None).add(3)
     async with client.replicated(f"{root}/accounts", Account) as accounts:
         await accounts.update(lambda draft: draft.update(ann=Account(100)))
     async with client.once_per(f"{root}/job", DECADES) as run:
@@ -111,6 +121,18 @@ async def _check_recipes(client: Client, root: str) -> None:
         assert dict(accounts) == {"ann": Account(100), "bob": Account(101)}
     async with client.once_per(f"{root}/job", DECADES) as run:
         assert run is None
+    if await client.exists(f"{root}/marked"):  # from feature level 3 on
+        await _check_marks(client, f"{root}/marked")
+
+
+async def _check_marks(client: Client, path: str) -> None:
+    """Only the first item has the default of the field that the worker lacks."""
+    queue = client.queue(path, AccountWithoutBalance)
+    async with queue.take(timeout=10) as item:
+        assert item.value == AccountWithoutBalance()
+    async with queue.take(timeout=10) as item:
+        with pytest.raises(InvalidRecord):
+            _ = item.value
 
 
 async def check_policies(client: Client, root: str) -> None:
