@@ -5,7 +5,6 @@ The session runs on an event loop in a second thread, so that it keeps sending h
 """
 
 import os
-import shlex
 import sys
 from codecs import BOM_UTF8
 from contextlib import suppress
@@ -21,6 +20,7 @@ from coord.cli import COMMANDS, SECTIONS, LazyGroup
 from coord.cli.common.cluster import ClusterOptions, SharedSession, cluster_options
 from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
 from coord.cli.common.lines import read_line
+from coord.cli.common.words import split_words
 from coord.cli.completion import answer
 from coord.platform import optional_module
 from coord.platform.unix_tool import checking_for_signals, is_ending
@@ -167,16 +167,15 @@ def _require_offered(arguments: list[str]) -> None:
 
 def _split_words(line: str) -> list[str]:
     """Split a line into words as sh does. Raises `Failure` for a line that cannot run in the shell."""
-    # shlex can remove comments itself, but it would also cut a value such as `a#b`.
     if line.lstrip().startswith("#"):
         return []
     if "\0" in line:
         remedy = "save a UTF-16 script as UTF-8, and write binary data with --file"
         raise Failure(f"the line contains a NUL byte; {remedy}", ExitCode.USAGE)
     try:
-        words = shlex.split(line.rstrip("\r\n"))  # after a backslash, the end of the line would become a value
+        words = split_words(line.rstrip("\r\n"))  # after a backslash, the end of the line would become a value
     except ValueError as error:
-        raise Failure(f"{str(error).lower()}: a command must end on its line", ExitCode.USAGE) from None
+        raise Failure(f"{error}: a command must end on its line", ExitCode.USAGE) from None
     names_stdin = "-" in words or "--file=-" in words
     if names_stdin and words[0] != "watch":  # the program that `watch` runs has its own stdin
         raise Failure("commands in the shell cannot read stdin; give a value, or --file FILE", ExitCode.USAGE)
