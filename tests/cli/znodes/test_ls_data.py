@@ -2,10 +2,14 @@
 
 import pytest
 
-from coord_client import ACL, Create
+from coord_client import ACL, Client, Create
+from coord_client._session.request import ANSWER_OFFSET, Request
+from coord_client._session.session import Session
 from coord_client.sync import connect
+from coord_protocol.extensions import ChildrenData
 from coord_protocol.marks import add_mark
 from coord_protocol.records import Permission
+from coord_protocol.requests import DeleteRequest, OpCode
 from tests.cli.commands import Shell
 
 pytestmark = [pytest.mark.ci, pytest.mark.e2e]
@@ -52,6 +56,53 @@ def test_list_longer_than_a_page_is_complete(shell: Shell) -> None:
         client.transaction(Create("/d"), *(Create(f"/d/{name}", name.encode()) for name in names))
 
     assert shell.ask("ls", "--data", "/d").lines == [f"{name}\t{name}" for name in names]
+
+
+@pytest.mark.parametrize("options", [(), ("--long",)])
+def test_child_that_is_deleted_after_the_listing_is_left_out(
+    coord_address: str, monkeypatch: pytest.MonkeyPatch, options: tuple[str, ...]
+) -> None:
+    """The children of the root are read one by one, as on ZooKeeper."""
+    shell = Shell(coord_address)
+    shell.ask("put", "/gone", "old")
+    shell.ask("put", "/kept", "value")
+    get_children = Client.get_children
+
+    async def list_and_delete(client: Client, path: str, *, in_pages: bool) -> list[str]:
+        names = await get_children(client, path, in_pages=in_pages)
+        await client.delete("/gone")
+        return names
+
+    monkeypatch.setattr(Client, "get_children", list_and_delete)
+    listed = shell.ask("ls", "--data", "--json", *options)
+
+    assert [(each["name"], each["data"]) for each in listed.document] == [("kept", "value"), ("zookeeper", "")]
+    assert listed.stderr == ""
+
+
+def test_children_that_are_deleted_between_pages_hide_no_others(
+    coord_address: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    names = [f"{number:04}" for number in range(2500)]
+    deleted: list[str] = []
+    call = Session.call
+
+    async def delete_last_child_of_page(session: Session, request: Request) -> Request:
+        answer = await call(session, request)
+        if request.opcode == OpCode.READ_CHILDREN and not deleted:
+            last = int(ChildrenData.decode(answer.frame, ANSWER_OFFSET).names[-1])
+            deleted.append(names[last - 1])
+            for name in (names[last], names[last - 1]):  # the next page's starting point, and its first child
+                await call(session, Request(OpCode.DELETE, DeleteRequest(f"/d/{name}", -1).encode(), f"/d/{name}"))
+        return answer
+
+    with connect(coord_address) as client:
+        client.transaction(Create("/d"), *(Create(f"/d/{name}") for name in names))
+    monkeypatch.setattr(Session, "call", delete_last_child_of_page)
+    lines = Shell(coord_address).ask("ls", "--data", "/d").lines
+
+    assert len(deleted) == 1
+    assert lines == [f"{name}\t" for name in names if name not in deleted]
 
 
 def test_missing_znode_and_tree_are_refused(shell: Shell) -> None:
