@@ -43,7 +43,8 @@ class JobScan:
 async def check_jobs(cluster: ClusterOptions, now_ms: int, is_strict: bool) -> list[Finding]:
     """Check the jobs below the chroot of `cluster`. `now_ms` is the cluster's time at the start of this call.
 
-    `is_strict`: search the whole tree, and make each problem BAD. Otherwise, a cluster without jobs gets no finding.
+    `is_strict`: search the whole tree, and make each problem BAD. Otherwise, a small cluster without jobs gets no
+    finding.
     """
     started_at = trio.current_time()
 
@@ -87,6 +88,8 @@ def _evaluate(scan: JobScan, now_ms: int, is_strict: bool) -> Iterator[Finding]:
         yield warn("jobs", f"also in trouble: {len(troubled) - len(named):,} more", "see `coord doctor --jobs`")
 
     if not scan.jobs and not is_strict:
+        if not scan.search.is_complete:  # OK, or no large cluster without jobs could get that verdict
+            yield ok("jobs", f"none found, but only {MAX_SEARCHED:,} znodes were searched; --jobs searches all znodes")
         return
     if not troubled:
         yield ok("jobs", f"{quantity(len(scan.jobs), 'periodic job')}, none has failed, hangs or is overdue")

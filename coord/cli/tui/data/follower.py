@@ -98,7 +98,7 @@ class HistoryFollower:
         return replace(
             view,
             rows=self._summaries.add_to(rows, has_all_holders=not view.why_incomplete),
-            omits_idle_recipes=self._summaries.is_full,
+            omits_idle_recipes=self._summaries.may_omit_idle,
             events=sorted(events),
             losses=sorted(self._lost_tenures.values(), key=lambda tenure: tenure.token, reverse=True),
             last_tokens=dict(self._last_tokens),

@@ -54,13 +54,18 @@ class Summaries:
         """Jobs that the search has found, until their first summary."""
 
     @property
-    def is_full(self) -> bool:
+    def _is_full(self) -> bool:
         """Whether further recipes are listed only if they have a holder or trouble."""
         return len(self._by_recipe) >= MAX_IDLE_RECIPES
 
+    @property
+    def may_omit_idle(self) -> bool:
+        """Whether recipes without a holder may be missing, because the list is full or the search is incomplete."""
+        return self._is_full or not self._search.is_complete
+
     def remember(self, recipe: Recipe) -> None:
         """Remember a recipe that the history has shown, so that it is listed although it has no holder now."""
-        if recipe.kind in KINDS_WITH_SUMMARY and not self.is_full:
+        if recipe.kind in KINDS_WITH_SUMMARY and not self._is_full:
             self._by_recipe.setdefault(recipe, Summary())
 
     def add_to(self, rows: Sequence[Row], *, has_all_holders: bool) -> list[Row]:

@@ -287,7 +287,7 @@ class ClusterView:
     """Reason why rows or contenders are missing; "" if the list is complete."""
 
     omits_idle_recipes: bool = False
-    """Whether there are too many queues, partitions and periodic jobs without holders or trouble to list them all."""
+    """Whether recipes without holders may be missing, because there are too many, or too many znodes to search."""
 
     locks_per_second: float | None = None
     """Acquisitions of locks between the last two samples; None without two samples."""

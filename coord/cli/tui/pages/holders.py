@@ -49,7 +49,7 @@ class HoldersPage:
         if any(problem.row is None for problem in problems):
             yield render_panel(Group(render_members(self.view), render_diagnosis(self.view)), "Members", height=None)
         yield render_holders(self.view, width=width, height=None, state=self.state)
-        if list_jobs(self.view, self.state):
+        if list_jobs(self.view, self.state) or self.view.omits_idle_recipes:
             yield render_jobs(self.view, self.state, has_selection=False)
         yield render_newest_events(self.view, self.state, height=None)
 
