@@ -28,6 +28,7 @@ The modules:
     loop_hooks     fills these indexes, by wrapping two methods of the event loop
     leftovers      keeps the next holder out until the work that outlives a grant has ended
     blocks         the `with` block of a grant, and the refusal of its writes after a loss
+    nesting        the blocks around some code, which each write checks
     registry       all grants of one client
     shutdown       the graceful shutdown of a client
     admission      keeps new work from beginning during a graceful shutdown

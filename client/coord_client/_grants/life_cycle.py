@@ -33,7 +33,8 @@ The public `Grant.deadline` is the earlier of the first two limits, plus the mar
     `should_stop` is true               the work is cancelled        the grant is lost
 """
 
-from dataclasses import dataclass
+import weakref
+from dataclasses import dataclass, field
 from enum import Enum, auto
 from math import inf
 from typing import Final, NamedTuple
@@ -68,6 +69,13 @@ class _End(NamedTuple):
 _RELEASED: Final = _End(GrantPhase.RELEASED, "it was released")
 
 
+@dataclass(slots=True, weakref_slot=True, eq=False)
+class Reading:
+    """Marks a conclusion that was drawn from some life cycles. A change of any of them makes it outdated."""
+
+    is_outdated: bool = False
+
+
 @dataclass(slots=True)
 class LifeCycle:
     """Decides the phase of one grant. A time that has passed counts as a loss, even if no timer has reported it.
@@ -91,6 +99,8 @@ class LifeCycle:
     """Expiry of the `max_hold` timer; inf without `max_hold`."""
     _end: _End | None = None
     """Final phase and its reason, if they are recorded."""
+    _readings: set[weakref.ref[Reading]] = field(default_factory=set)
+    """The readings since the latest change. Not a `WeakSet`, which one thread cannot copy while another adds to it."""
 
     @property
     def lost_at(self) -> float:
@@ -117,16 +127,31 @@ class LifeCycle:
         end = self._find_end(now)
         return None if end is None else end.reason
 
+    def add_reading(self, reading: Reading) -> None:
+        """Outdate `reading` when the grant ends, or a time limit moves closer. Call this before reading the state."""
+        self._readings.add(weakref.ref(reading, self._readings.discard))
+
+    def outdate_readings(self) -> None:
+        """Report a change, after making it. Any thread may call this."""
+        for reference in self._readings.copy():
+            if (reading := reference()) is not None:
+                reading.is_outdated = True
+            self._readings.discard(reference)
+
     def confirm(self, until: float, now: float) -> None:
         """Extend the grant. A late confirmation does not undo a loss, as the work may have been cancelled by then."""
         self._end = self._find_end(now)
         if self._end is None:
             self.confirmed_until = until
+        self.outdate_readings()
 
     def limit_hold(self, until: float, now: float) -> None:
         """Set `hold_ends_at`. A late call does not undo a loss."""
         if self._find_end(now) is None:
+            is_earlier = until < self.hold_ends_at
             self.hold_ends_at = until
+            if is_earlier:
+                self.outdate_readings()
 
     def stop(self, grace_ends_at: float) -> None:
         """Begin a graceful shutdown. A further call can only shorten the grace period."""
@@ -136,6 +161,7 @@ class LifeCycle:
         """Start the cleanup time of a graceful shutdown. The caller cancels the work."""
         self.cancelled_by_stop_at = now
         self.stop_cleanup_ends_at = now + CLEANUP_AFTER_STOP
+        self.outdate_readings()
 
     def abort(self, now: float) -> None:
         """Record a second Ctrl-C: the grant is lost, and its grace period and cleanup are over."""
@@ -146,6 +172,7 @@ class LifeCycle:
 
     def release(self, now: float) -> None:
         self._end = self._find_end(now) or _RELEASED
+        self.outdate_readings()
 
     def lose(self, reason: str, now: float) -> None:
         """Record a loss. A time that has passed counts as an earlier reason, and the first reason is kept.
@@ -153,10 +180,12 @@ class LifeCycle:
         After a pause of this process, the consequences of an expiry, such as a deleted znode, may be reported first.
         """
         self._end = self._find_end(now) or _End(GrantPhase.LOST, reason)
+        self.outdate_readings()
 
     def record_due_loss(self, now: float) -> None:
         """Record a loss whose time has come."""
         self._end = self._find_end(now)
+        self.outdate_readings()
 
     def _find_end(self, now: float) -> _End | None:
         """Return the recorded end, or else the loss that is due at `now`; None while the grant is valid."""

@@ -23,6 +23,7 @@ import anyio
 
 from coord_client._grants.grant import GrantKind, GrantState
 from coord_client._grants.life_cycle import CLEANUP_AFTER_STOP, GrantPhase
+from coord_client._grants.nesting import Blocks
 from coord_client._grants.slow_stops import SlowStops, StartSoon
 from coord_client._runtime.event_loop import Event
 
@@ -48,7 +49,7 @@ class Stoppable(Protocol):
     """The part of a `Runner` that the stop uses."""
 
     kind: GrantKind
-    outer_grants: tuple[GrantState, ...]
+    outer_grants: Blocks
     grant: GrantState | None
     ended: Event
     is_stopping: bool

@@ -4,7 +4,7 @@ from enum import Enum, auto
 from typing import Final
 
 from coord_client._grants.blocks import find_ended_grant
-from coord_client._grants.grant import GrantState
+from coord_client._grants.nesting import NO_BLOCKS
 from coord_client._runtime.event_loop import Event
 from coord_client._session.watches import Watch
 from coord_protocol.errors import CoordError
@@ -75,7 +75,7 @@ class Request:
         """True if the request is idempotent, so that it may be sent again after its answer was lost."""
         self.watch = watch
         """One-shot watch that this request sets, or None."""
-        self.blocks: tuple[GrantState, ...] = ()
+        self.blocks = NO_BLOCKS
         """Grants in whose blocks this write was called. The write is not sent once one of them has ended."""
         self.is_session_bound = False
         """Whether this write belongs to the session of its call, and so must not continue in the next session."""
