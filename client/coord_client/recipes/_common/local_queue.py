@@ -1,5 +1,7 @@
 """The queue of the tasks and threads that share one lock object. It is local to this process, and sends no requests."""
 
+from collections import OrderedDict
+
 from coord_client._runtime.event_loop import Event, new_event
 
 Ticket = Event
@@ -15,23 +17,32 @@ class LocalQueue:
 
     def __init__(self, capacity: int) -> None:
         self._capacity = capacity
-        self._tickets: list[Ticket] = []
-        """The tickets of all callers, oldest first."""
+        self._admitted: set[Ticket] = set()
+        self._waiting: OrderedDict[Ticket, None] = OrderedDict()
+        """The tickets of the other callers, oldest first. A plain dict gets slow if it is emptied from the front."""
 
     def join(self) -> Ticket:
         """Add a caller to the end of the queue. The caller must pass the ticket to `leave` exactly once."""
         ticket = new_event()
-        self._tickets.append(ticket)
+        if len(self._admitted) < self._capacity:
+            self._admitted.add(ticket)
+        else:
+            self._waiting[ticket] = None
         return ticket
 
     @property
     def newest_must_wait(self) -> bool:
         """Whether the caller that has just joined must wait for its ticket, because it is not admitted yet."""
-        return len(self._tickets) > self._capacity
+        return bool(self._waiting)
 
     def leave(self, ticket: Ticket) -> None:
         """Remove a caller. If it was admitted, admit the oldest waiter."""
-        self._tickets.remove(ticket)
-        if len(self._tickets) >= self._capacity:
-            last_admitted = self._tickets[self._capacity - 1]
-            last_admitted.set()
+        if ticket in self._waiting:
+            del self._waiting[ticket]
+            return
+
+        self._admitted.remove(ticket)
+        if self._waiting:
+            oldest, _ = self._waiting.popitem(last=False)
+            self._admitted.add(oldest)
+            oldest.set()

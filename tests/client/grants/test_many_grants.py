@@ -1,0 +1,157 @@
+"""The work of one operation does not grow with the grants of its client, and the shortcuts for that miss no loss."""
+
+import asyncio
+import sys
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import AsyncExitStack, contextmanager, suppress
+from itertools import count
+from types import FrameType
+from typing import Any
+
+import anyio
+import pytest
+
+from coord_client import Client, LockLost
+from coord_client._grants.blocks import current_blocks, enter_block, leave_block
+from coord_client._grants.grant import GrantState
+from tests.client.backends import block, on_asyncio, on_both_backends
+from tests.client.inline_server import InlineServer
+from tests.client.opening import client_of
+
+FEW = 10
+MANY = 200
+
+
+@contextmanager
+def counting_client_lines() -> Iterator["count[int]"]:
+    """Count the lines that the SDK executes, without those of the event loop and of the server."""
+    lines = count()
+
+    def trace(frame: FrameType, *_: object) -> Any:
+        if not frame.f_globals.get("__name__", "").startswith("coord_client"):
+            return None
+        next(lines)
+        return trace
+
+    before = sys.gettrace()
+    sys.settrace(trace)
+    try:
+        yield lines
+    finally:
+        sys.settrace(before)
+
+
+async def count_write(client: Client, size: int) -> int:
+    async with client.replicated("/records", int) as records, client.lock_all(*map("/locks/{}".format, range(size))):
+        await client.set("/locks", b"")
+        await client.lock("/other").acquire()  # an unrelated grant changes
+        with counting_client_lines() as lines:
+            await client.set("/locks", b"")
+            await records.set("key", size)
+    return next(lines)
+
+
+async def count_block_exit(client: Client, size: int) -> int:
+    semaphore = client.lock("/permits", permits=size + 1)
+
+    async def hold() -> None:
+        async with semaphore:
+            await anyio.sleep(1)
+
+    async with anyio.create_task_group() as tasks:
+        for _ in range(size):
+            tasks.start_soon(hold)
+        await anyio.sleep(0.1)
+        with counting_client_lines() as lines:
+            async with semaphore:
+                pass
+    return next(lines)
+
+
+async def count_release(client: Client, size: int) -> int:
+    semaphore = client.lock("/permits", permits=size + 1)
+    async with anyio.create_task_group() as tasks:
+        for _ in range(size):
+            tasks.start_soon(semaphore.acquire)
+    await semaphore.acquire()
+    await anyio.sleep(0.1)
+    with counting_client_lines() as lines:
+        await semaphore.release()
+    return next(lines)
+
+
+async def count_release_in_shutdown(client: Client, size: int) -> int:
+    locks = [client.lock(f"/locks/{number}") for number in range(size)]
+    for lock in locks:
+        await lock.acquire()
+    client.session.shutdown.stop()
+    await anyio.sleep(0.1)
+    with counting_client_lines() as lines:
+        await locks[0].release()
+    return next(lines)
+
+
+@pytest.mark.parametrize("operation", [count_write, count_block_exit, count_release, count_release_in_shutdown])
+@on_asyncio
+async def test_work_does_not_grow_with_the_grants(operation: Callable[[Client, int], Awaitable[int]]) -> None:
+    lines = {}
+    for size in FEW, MANY:
+        async with client_of(InlineServer(), timeout=600) as client:
+            lines[size] = await operation(client, size)
+
+    assert lines[MANY] < lines[FEW] + (MANY - FEW) / 2
+
+
+@pytest.mark.parametrize("cause", ["deletion", "pause", "max_hold"])
+@on_both_backends
+async def test_write_is_refused_after_the_loss_of_one_of_many_locks(cause: str) -> None:
+    """An earlier write has found all locks held."""
+    server = InlineServer()
+    async with client_of(server, timeout=3600) as other, client_of(server) as client:
+        with pytest.raises(LockLost):  # noqa: PT012
+            async with AsyncExitStack() as stack:
+                await stack.enter_async_context(other.lock("/outer"))
+                held = await stack.enter_async_context(
+                    client.lock("/middle", max_hold=3 if cause == "max_hold" else None)
+                )
+                await stack.enter_async_context(other.lock("/inner"))
+                await other.create("/early")
+
+                with anyio.CancelScope(shield=True), suppress(asyncio.CancelledError, LockLost):
+                    if cause == "deletion":
+                        with suppress(asyncio.CancelledError, LockLost):
+                            await other.delete(held.znode)
+                            await held.wait_lost()
+                    else:
+                        block(4 if cause == "max_hold" else 10)
+                    await other.create("/late")
+
+        assert await other.exists("/late") is None
+
+
+@pytest.mark.parametrize(
+    "disturb",
+    [
+        lambda grant: grant.lose("a test"),
+        lambda grant: grant.mark_released(),
+        lambda grant: grant.abort(),
+        lambda grant: grant.stop(),
+        lambda grant: grant.extend(grant.now()),
+        lambda grant: grant.life.limit_hold(grant.now(), grant.now()),
+        lambda grant: leave_block(grant, "entry"),
+        lambda _: block(11),
+    ],
+    ids=["loss", "release", "abort", "stop", "earlier deadline", "max_hold", "exit", "time"],
+)
+@on_asyncio
+async def test_blocks_notice_each_disturbance(disturb: Callable[[GrantState], None]) -> None:
+    now = anyio.current_time()
+    grants = [GrantState("a grant", deadline=now + seconds, margin=0, grace_period=None) for seconds in (60, 10, 60)]
+    for grant in grants:
+        enter_block(grant, "entry")
+    blocks = current_blocks()
+    assert blocks.are_undisturbed()
+
+    disturb(grants[1])
+
+    assert not blocks.are_undisturbed()
