@@ -105,8 +105,13 @@ class Replicated(Generic[V]):
         return iter(list(self._records()))
 
     def snapshot(self) -> Snapshot[V]:
-        """Return an immutable view of all records as they are now. This copies one reference per record."""
-        return Snapshot(self._type, self._records().copy())
+        """Return an immutable view of all records as they are now.
+
+        The call copies nothing. If the view is still in use at the next change, that change copies one reference per
+        record.
+        """
+        self._require_usable()
+        return Snapshot(self._type, self._committer.replica.moment.freeze())
 
     def keys(self) -> KeysView[str]:
         """Return the keys of a new `snapshot`."""
@@ -194,6 +199,7 @@ class Replicated(Generic[V]):
             snapshot = self.snapshot()
             if call_application(condition, snapshot):
                 return snapshot
+            del snapshot  # otherwise the next change would copy all records
             if needs_sync and anyio.current_time() >= deadline:
                 return None
 
@@ -387,6 +393,15 @@ class Replicated(Generic[V]):
         """Return the records of the current moment. Raises `RuntimeError` if the caller may not use them."""
         self._require_usable()
         return self._committer.replica.moment.records
+
+    def _peek(self, key: object) -> StoredRecord | None:
+        """Return a record to any thread, or None if the caller must ask the event loop with `__getitem__`."""
+        if not self._is_open or type(key) is not str:
+            return None
+        moment = self._committer.replica.moment
+        stored = moment.records.get(key)
+        # Checked after the read: a transaction whose value was read is then complete, so later reads show all of it.
+        return None if moment.is_partly_applied else stored
 
     def _require_usable(self) -> None:
         """Raise `RuntimeError` in another thread, after the replica was closed, or inside the function of an update."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import weakref
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeVar
@@ -28,6 +29,13 @@ HIDDEN: Final = StoredRecord(b"<hidden>", HIDDEN_MZXID)
 """Placeholder for a record that the client may not read."""
 
 
+@dataclass(frozen=True, slots=True, weakref_slot=True, eq=False)
+class FrozenRecords:
+    """Records that do not change for as long as this object exists."""
+
+    by_key: dict[str, StoredRecord]
+
+
 class Moment:
     """The children of the znode at `server_path`, at one point in time. `apply` advances them by one change."""
 
@@ -40,7 +48,18 @@ class Moment:
         """Session ids of ephemeral records. A load finds them only for the keys that this replica has registered."""
         self.pzxid = 0
         """`Stat.pzxid` of the znode; 0 if the znode does not exist."""
+        self.is_partly_applied = False
+        """Whether the records show only a part of a transaction. Only another thread can observe that."""
         self._has_warned = False
+        self._frozen: weakref.ref[FrozenRecords] | None = None
+
+    def freeze(self) -> FrozenRecords:
+        """Return the current records without copying them. The next change copies them if the result still exists."""
+        frozen = None if self._frozen is None else self._frozen()
+        if frozen is None:
+            frozen = FrozenRecords(self.records)
+            self._frozen = weakref.ref(frozen)
+        return frozen
 
     def data_of(self, key: str) -> bytes | None:
         """Return the data of a record; None if it does not exist."""
@@ -70,6 +89,10 @@ class Moment:
         key = self.parse_key(name)
         if key is None:
             return None
+
+        if self._frozen is not None and self._frozen() is not None:
+            self.records = self.records.copy()
+        self._frozen = None
 
         self.owners.pop(key, None)
         if change.type == EventType.DELETED:
@@ -103,19 +126,19 @@ class Snapshot(Mapping[str, V]):
     """
 
     _type: RecordType[V]
-    _records: dict[str, StoredRecord]
+    _records: FrozenRecords
 
     def __getitem__(self, key: str) -> V:
-        return decode(self._type, key, self._records[key])
+        return decode(self._type, key, self._records.by_key[key])
 
     def __contains__(self, key: object) -> bool:
-        return key in self._records
+        return key in self._records.by_key
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._records)
+        yield from self._records.by_key  # a generator keeps the records frozen, even if the caller drops the snapshot
 
     def __len__(self) -> int:
-        return len(self._records)
+        return len(self._records.by_key)
 
     def __repr__(self) -> str:
         return f"<snapshot of {self._type.path}: {len(self)} records>"
