@@ -1,0 +1,131 @@
+"""Many records, locks and partitions in threads: the event loop does little for them, and stays responsive."""
+
+import os
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import pytest
+
+from coord_client.recipes.replicated._moment import Moment
+from coord_client.sync import Client, Partition, _loop, _threads, connect
+from coord_client.sync._portal import Portal
+from coord_client.sync._process import get_portal
+from coord_protocol.extensions import ChangeRecord
+from tests.line_count import lines_of
+from tests.waiting import WAIT_TIMEOUT, wait_until
+
+pytestmark = pytest.mark.e2e
+
+
+@pytest.fixture
+def client(coord_address: str) -> Iterator[Client]:
+    root = f"/growth-{os.urandom(8).hex()}"
+    with connect(coord_address) as client:
+        client.create(root)
+    with connect(coord_address + root) as client:
+        yield client
+
+
+def test_copy_of_a_replica_takes_one_trip_to_the_loop(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    records = {str(number): number for number in range(50)}
+    calls = []
+    submit = Portal.submit
+    with client.replicated("/records", int) as replica:
+        replica.update(lambda draft: draft.update(records))
+        monkeypatch.setattr(Portal, "submit", lambda portal, call: calls.append(call) or submit(portal, call))
+
+        assert dict(replica) == records
+        assert len(calls) == 1
+
+    with pytest.raises(RuntimeError, match="outside of its scope"):
+        replica["0"]
+
+
+def test_read_waits_for_the_rest_of_a_transaction(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    is_halfway = threading.Event()
+    has_asked_or_read = threading.Event()
+    apply = Moment.apply
+    submit = Portal.submit
+
+    def apply_and_pause(moment: Moment, change: ChangeRecord) -> str | None:
+        key = apply(moment, change)
+        is_halfway.set()
+        has_asked_or_read.wait(WAIT_TIMEOUT)
+        return key
+
+    def report_and_submit(portal: Portal, call: Any) -> Any:
+        has_asked_or_read.set()
+        return submit(portal, call)
+
+    with client.replicated("/records", int) as replica, ThreadPoolExecutor(1) as pool:
+        replica.update(lambda draft: draft.update(a=0, b=0))
+        monkeypatch.setattr(Moment, "apply", apply_and_pause)
+        pool.submit(replica.update, lambda draft: draft.update(a=1, b=1))
+        assert is_halfway.wait(WAIT_TIMEOUT)
+        monkeypatch.setattr(Portal, "submit", report_and_submit)
+
+        values = replica["a"], replica["b"]
+        has_asked_or_read.set()
+
+    assert values == (1, 1)
+
+
+def test_work_of_a_call_does_not_grow_with_the_locks_around_it(client: Client) -> None:
+    lines = {}
+    for size in 10, 100:
+        with client.lock_all(*(f"/locks/{number}" for number in range(size))):
+            client.set("/locks", b"")
+            lines[size] = min(lines_of(client.sync) for _ in range(3))  # a ping may come in between
+
+    assert lines[100] < lines[10] + 45
+
+
+def test_loop_runs_between_the_starts_of_threads(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Heartbeats need an iteration of the loop, so a long run of starts without one loses the partitions."""
+    partitions = 30
+    start = threading.Thread.start
+    loop = get_portal().loop._loop  # type: ignore[attr-defined]
+    steps = []
+
+    def record_start(thread: threading.Thread) -> None:
+        steps.append("start")
+        loop.call_soon(steps.append, "iteration")
+        start(thread)
+
+    monkeypatch.setattr(_loop, "MAX_DRAIN_TIME", -1)
+    monkeypatch.setattr(threading.Thread, "start", record_start)
+    with client.partitions("/orders", range(partitions)).running(Partition.wait_for_stop):
+        wait_until(lambda: len(steps) == 2 * partitions)
+
+    assert steps == ["start", "iteration"] * partitions
+
+
+@pytest.mark.parametrize("threads", [10, 10_000])
+def test_waiting_threads_wake_up_at_a_limited_rate(threads: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    intervals = []
+
+    def wait(timeout: float) -> bool:
+        intervals.append(timeout)
+        return len(intervals) == 2
+
+    latch = _threads.ThreadLatch()
+    latch._wait = wait
+    monkeypatch.setattr(threading, "active_count", lambda: threads)
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(latch.acquire).result()
+
+    assert intervals[-1] >= _threads.OTHER_THREAD_WAKE_INTERVAL
+    assert threads / intervals[-1] <= _threads.MAX_WAKES_PER_SECOND
+
+
+def test_refused_thread_fails_the_run_and_frees_the_lock(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(_: threading.Thread) -> None:
+        raise RuntimeError("can't start new thread")
+
+    with monkeypatch.context() as patch, pytest.raises(RuntimeError, match="new thread"):  # noqa: PT012
+        patch.setattr(threading.Thread, "start", refuse)
+        client.election("/leader").run(lambda _: True)
+
+    assert client.lock("/leader").holders() == []
