@@ -120,6 +120,31 @@ def test_waiting_threads_wake_up_at_a_limited_rate(threads: int, monkeypatch: py
     assert threads / intervals[-1] <= _threads.MAX_WAKES_PER_SECOND
 
 
+def test_loop_waits_for_the_last_thread_of_a_batch(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(_threads, "MANY_THREADS", 0)
+    monkeypatch.setattr(_threads, "WAKE_BATCH", 1)
+    monkeypatch.setattr(_threads, "MAX_WAKE_WAIT", WAIT_TIMEOUT)
+    latch = _threads.ThreadLatch()
+
+    with ThreadPoolExecutor(1) as loop:
+        release = loop.submit(latch.release)
+        wait_until(lambda: latch._resumed)
+        assert not release.done()
+
+        latch.acquire()
+        release.result(WAIT_TIMEOUT)
+
+
+def test_loop_gives_up_on_a_thread_that_no_longer_waits(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(_threads, "MANY_THREADS", 0)
+    monkeypatch.setattr(_threads, "WAKE_BATCH", 1)
+    latch = _threads.ThreadLatch()
+
+    latch.release()
+
+    latch.acquire()
+
+
 def test_refused_thread_fails_the_run_and_frees_the_lock(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(_: threading.Thread) -> None:
         raise RuntimeError("can't start new thread")
