@@ -33,6 +33,7 @@ PARTS: Final = {
     "resources": Part("compare", "--etcd --suite resources --places loopback", 3.5, ("resources-loopback",)),
     "leases": Part("lease_failover", "", 2.5),
     "growth": Part("growth", "--rounds 3", 12),
+    "sizes": Part("features", "", 3),
     "fleet": Part("fleet", "--rounds 1", 5),
     "slow-disks": Part("slow_disks", "", 3.5),
     "features": Part("production", "--rounds 3", 1),
