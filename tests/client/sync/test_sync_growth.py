@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from coord_client import Set
 from coord_client.recipes.replicated._moment import Moment
 from coord_client.sync import Client, Partition, _loop, _threads, connect
 from coord_client.sync._portal import Portal
@@ -70,6 +71,39 @@ def test_read_waits_for_the_rest_of_a_transaction(client: Client, monkeypatch: p
         has_asked_or_read.set()
 
     assert values == (1, 1)
+
+
+def test_read_never_returns_a_value_that_its_transaction_overwrites(
+    client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The thread reads the first of two writes, and runs again only when the loop has applied both."""
+    is_halfway = threading.Event()
+    has_read = threading.Event()
+    apply = Moment.apply
+
+    def apply_and_pause(moment: Moment, change: ChangeRecord) -> str | None:
+        key = apply(moment, change)
+        is_halfway.set()
+        has_read.wait(WAIT_TIMEOUT)
+        return key
+
+    class SlowRecords(dict[str, Any]):
+        def get(self, key: str, default: Any = None) -> Any:
+            stored = super().get(key, default)
+            has_read.set()
+            get_portal().call(int)  # returns when the loop is free again
+            return stored
+
+    with client.replicated("/records", int) as replica:
+        replica.set("a", 0)
+        moment = replica._target._committer.replica.moment  # type: ignore[attr-defined]
+        moment.records = SlowRecords(moment.records)
+        monkeypatch.setattr(Moment, "apply", apply_and_pause)
+        with ThreadPoolExecutor(1) as pool:
+            pool.submit(client.transaction, Set("/records/a", b"1"), Set("/records/a", b"2"))
+            assert is_halfway.wait(WAIT_TIMEOUT)
+
+            assert replica["a"] == 2
 
 
 def test_work_of_a_call_does_not_grow_with_the_locks_around_it(client: Client) -> None:

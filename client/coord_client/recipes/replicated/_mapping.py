@@ -400,8 +400,9 @@ class Replicated(Generic[V]):
             return None
         moment = self._committer.replica.moment
         stored = moment.records.get(key)
-        # Checked after the read: a transaction whose value was read is then complete, so later reads show all of it.
-        return None if moment.is_partly_applied else stored
+        if moment.is_partly_applied:  # checked after the read, so that later reads show all of the value's transaction
+            return None
+        return stored if moment.records.get(key) is stored else None  # that transaction may have written the key again
 
     def _require_usable(self) -> None:
         """Raise `RuntimeError` in another thread, after the replica was closed, or inside the function of an update."""
