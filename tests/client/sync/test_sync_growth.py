@@ -10,7 +10,7 @@ import pytest
 
 from coord_client import Set
 from coord_client.recipes.replicated._moment import Moment
-from coord_client.sync import Client, Partition, _loop, _threads, connect
+from coord_client.sync import Client, Leadership, Partition, _loop, _threads, connect
 from coord_client.sync._portal import Portal
 from coord_client.sync._process import get_portal
 from coord_protocol.extensions import ChangeRecord
@@ -134,6 +134,29 @@ def test_loop_runs_between_the_starts_of_threads(client: Client, monkeypatch: py
         wait_until(lambda: len(steps) == 2 * partitions)
 
     assert steps == ["start", "iteration"] * partitions
+
+
+def test_work_does_not_begin_if_its_grant_is_lost_before_its_thread_starts(
+    client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The start may wait behind thousands of others."""
+    start = threading.Thread.start
+    losses = []
+
+    def lose_and_start(thread: threading.Thread) -> None:
+        monkeypatch.undo()
+        for grant in get_portal().blocks:
+            grant.lose("a test")
+        start(thread)
+
+    def work(leadership: Leadership) -> bool:
+        losses.append(leadership.lost)
+        return True
+
+    monkeypatch.setattr(threading.Thread, "start", lose_and_start)
+
+    assert client.election("/leader").run(work)
+    assert losses == [None]
 
 
 @pytest.mark.parametrize("threads", [10, 10_000])
