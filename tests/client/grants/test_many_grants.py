@@ -80,6 +80,16 @@ async def count_release(client: Client, size: int) -> int:
     return next(lines)
 
 
+async def count_further_permit(client: Client, size: int) -> int:
+    semaphore = client.lock("/permits", permits=size + 1)
+    for _ in range(size):
+        await semaphore.acquire()
+    await anyio.sleep(0.1)
+    with counting_client_lines() as lines:
+        await semaphore.acquire()
+    return next(lines)
+
+
 async def count_release_in_shutdown(client: Client, size: int) -> int:
     locks = [client.lock(f"/locks/{number}") for number in range(size)]
     for lock in locks:
@@ -91,7 +101,9 @@ async def count_release_in_shutdown(client: Client, size: int) -> int:
     return next(lines)
 
 
-@pytest.mark.parametrize("operation", [count_write, count_block_exit, count_release, count_release_in_shutdown])
+@pytest.mark.parametrize(
+    "operation", [count_write, count_block_exit, count_release, count_further_permit, count_release_in_shutdown]
+)
 @on_asyncio
 async def test_work_does_not_grow_with_the_grants(operation: Callable[[Client, int], Awaitable[int]]) -> None:
     lines = {}
