@@ -454,6 +454,12 @@ class Replicated(Generic[V]):
                 stream.close()
 
 
+def read_in_thread(replica: Replicated[V], key: str, ask_loop: Callable[[], V]) -> V:
+    """Return `replica[key]` in any thread. If only the event loop can answer, return the result of `ask_loop`."""
+    stored = replica._peek(key)
+    return ask_loop() if stored is None else decode(replica._type, key, stored)
+
+
 @scope_function
 async def replicated(
     client: BaseClient, path: str, kind: object, converter: Converter | None
