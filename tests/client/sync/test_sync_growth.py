@@ -29,8 +29,9 @@ def client(coord_address: str) -> Iterator[Client]:
         yield client
 
 
-def test_copy_of_a_replica_takes_one_trip_to_the_loop(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    records = {str(number): number for number in range(50)}
+def test_copy_of_a_replica_takes_few_trips_to_the_loop(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Without any trips, busy readers would starve the loop."""
+    records = {str(number): number for number in range(500)}
     calls = []
     submit = Portal.submit
     with client.replicated("/records", int) as replica:
@@ -38,7 +39,7 @@ def test_copy_of_a_replica_takes_one_trip_to_the_loop(client: Client, monkeypatc
         monkeypatch.setattr(Portal, "submit", lambda portal, call: calls.append(call) or submit(portal, call))
 
         assert dict(replica) == records
-        assert len(calls) == 1
+        assert 10 < len(calls) < 25
 
     with pytest.raises(RuntimeError, match="outside of its scope"):
         replica["0"]

@@ -6,7 +6,8 @@ from collections.abc import AsyncIterator, Callable, ItemsView, Iterator, KeysVi
 from contextlib import suppress
 from contextvars import Context, copy_context
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
+from itertools import count
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, overload
 
 import anyio
 
@@ -37,6 +38,10 @@ if TYPE_CHECKING:
     from cattrs import Converter
 
 V = TypeVar("V")
+
+READS_PER_TRIP: Final = 32
+"""One of so many reads from other threads waits for the event loop. Otherwise dozens of busy readers would keep the GIL
+from the loop, and delay its heartbeats until the locks are lost."""
 R = TypeVar("R")
 
 Keys = set[str]
@@ -74,6 +79,7 @@ class Replicated(Generic[V]):
         self._changed = new_event()
         """Set when the replica next changes, fails or is closed."""
         self._is_open = True
+        self._thread_reads = count(1)
         self._is_in_function = False
 
     # Reads.
@@ -456,7 +462,7 @@ class Replicated(Generic[V]):
 
 def read_in_thread(replica: Replicated[V], key: str, ask_loop: Callable[[], V]) -> V:
     """Return `replica[key]` in any thread. If only the event loop can answer, return the result of `ask_loop`."""
-    stored = replica._peek(key)
+    stored = replica._peek(key) if next(replica._thread_reads) % READS_PER_TRIP else None
     return ask_loop() if stored is None else decode(replica._type, key, stored)
 
 
