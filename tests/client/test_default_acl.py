@@ -19,7 +19,8 @@ from coord_client import (
 )
 from coord_client._connecting import open_client
 from coord_protocol.errors import ApiError, NoAuth
-from coord_protocol.paths import join, parent_of
+from coord_protocol.paths import parent_of
+from tests.client.acls import assert_protected, everything
 from tests.client.backends import on_both_backends
 from tests.client.client_world import ClientWorld, in_every_way
 from tests.client.every_recipe import RECIPE_METHODS, USES
@@ -28,27 +29,6 @@ from tests.client.opening import client_of
 
 PATH: Final = "/parent/mine"
 IDENTITY: Final = [("digest", "owner:secret")]
-
-
-async def everything(client: Client, path: str = "/") -> list[str]:
-    """All znodes, parents first."""
-    found = [path]
-    for name in await client.get_children(path):
-        found += await everything(client, join(path, name))
-    return found
-
-
-async def assert_protected(owner: Client, stranger: Client, top: str) -> None:
-    """Check that `stranger` cannot change or delete a znode below `top`, nor create one that is first in a queue."""
-    znodes = await everything(owner, top)
-    assert len(znodes) > 1, f"nothing is created below {top}"
-    for path in znodes:
-        with pytest.raises(NoAuth):
-            await stranger.delete(path)
-        with pytest.raises(NoAuth):
-            await stranger.set_acl(path, OPEN_ACL_UNSAFE)
-        with pytest.raises(NoAuth):
-            await stranger.create(join(path, "0"), sequence=True)
 
 
 def test_each_recipe_that_creates_znodes_has_a_use() -> None:

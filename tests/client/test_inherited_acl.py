@@ -1,14 +1,12 @@
 """A client with a login that names no ACL creates protected znodes below a protected parent."""
 
 from collections.abc import Awaitable, Callable
-from contextlib import AbstractAsyncContextManager
-from typing import Any, Final
+from typing import Final
 
 import anyio
 import pytest
 
 from coord.core.state.log.feature_levels import PROTECTION_LEVEL
-from coord.core.state.znodes.acl import digest_of
 from coord_client import ACL, CREATOR_ALL_ACL, INHERITED_ACL, OPEN_ACL_UNSAFE, READ_ACL_UNSAFE, Client, Create
 from coord_client._connecting import open_client
 from coord_client._session import connection
@@ -16,20 +14,12 @@ from coord_protocol.errors import NoAuth, NodeExists
 from coord_protocol.extensions import GAPS_VERSION
 from coord_protocol.records import Permission, encode_acls
 from coord_protocol.requests import OpCode
+from tests.client.acls import assert_protected, entry, log_in
 from tests.client.backends import on_both_backends
 from tests.client.every_recipe import USES
 from tests.client.inline_server import Action, InlineServer, Once
-from tests.client.test_default_acl import assert_protected
 
 at_both_levels: Final = pytest.mark.parametrize("level", [PROTECTION_LEVEL - 1, PROTECTION_LEVEL])
-
-
-def log_in(server: InlineServer, user: str, **options: Any) -> AbstractAsyncContextManager[Client]:
-    return open_client("a", auth=[("digest", f"{user}:secret")], dial=server.dial, **options)
-
-
-def entry(user: str, perms: int = Permission.ALL) -> ACL:
-    return ACL(perms, "digest", digest_of(f"{user}:secret".encode()))
 
 
 async def create_key(client: Client, path: str) -> None:

@@ -10,9 +10,9 @@ from coord_protocol.errors import NoAuth, NodeExists
 from coord_protocol.jute import Record
 from coord_protocol.records import Permission
 from coord_protocol.requests import OpCode
+from tests.client.acls import entry, log_in
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import Action, InlineServer
-from tests.client.test_inherited_acl import entry, log_in
 
 SERVERS: Final = {
     "current": InlineServer,

@@ -20,6 +20,7 @@ pytestmark = [pytest.mark.e2e, pytest.mark.needs("uv")]
         ("testing/test_replicated_bank.py", "40 passed"),
     ],
 )
+@pytest.mark.timeout(240)
 def test_instructions_work(name: str, summary: str, install: Callable[[str], Environment], tmp_path: Path) -> None:
     shutil.copytree(ROOT / "examples", tmp_path / "examples", ignore=shutil.ignore_patterns("__pycache__"))
     shutil.copy(ROOT / "pyproject.toml", tmp_path)  # its options for pytest must not apply
@@ -28,7 +29,7 @@ def test_instructions_work(name: str, summary: str, install: Callable[[str], Env
     (installation,) = installations("README.md")
     missing = [package for package in packages.split() if package not in installation.split()]
 
-    _, output = run(command.split(), install(" ".join([installation, *missing])), example.parent)
+    _, output = run(command.split(), install(" ".join([installation, *missing])), example.parent, timeout=100)
 
     assert re.search(f"= {summary} in ", output), output  # a warning would appear in this line too
     assert all("unfenced" in failure for failure in re.findall(r"FAILED (\S+)", output))
