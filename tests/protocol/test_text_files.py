@@ -50,7 +50,7 @@ def test_dots_in_a_list_of_servers_are_no_nesting(tmp_path: Path) -> None:
     assert read_toml(tmp_path / "file", tomllib.loads) == {"default": {"servers": servers}}
 
 
-@pytest.mark.skipif(not os.path.isdir("/dev/fd"), reason="pipes have no names")
+@pytest.mark.skipif(os.name == "nt", reason="pipes have no names below /dev/fd")
 def test_key_can_come_from_a_pipe() -> None:
     reading, writing = os.pipe()
     os.write(writing, b"key")
