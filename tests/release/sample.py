@@ -89,8 +89,7 @@ async def _write_recipes(client: Client, root: str) -> None:
             raise KeyError("bug")
     await queue.put(b"urgent", priority=1)
     await client.queue(f"{root}/marked", Account).put_all([Account(), Account(1)])
-    await client.counter(f"{root}/counter", ttl=YEAR).add(2)
-    await client.counter(f"{root}/counter", ttl=None).add(3)
+    await client.counter(f"{root}/counter").add(5)
     async with client.replicated(f"{root}/accounts", Account) as accounts:
         await accounts.update(lambda draft: draft.update(ann=Account(100)))
     async with client.once_per(f"{root}/job", DECADES) as run:
