@@ -87,7 +87,7 @@ def test_restore_includes_members_that_were_added_later(host: Host) -> None:
 def test_restricted_pods_log_no_warning_after_a_renewal_and_a_rolling_upgrade(host: Host) -> None:
     assert "PodSecurity" in host.run("! kubectl run unrestricted --image=pause")
     install(host)
-    assert "/outside" in host.run(f"! coord put /outside no {AT_FIRST_POD} {AS_SHOP}")
+    assert "/outside" in host.run(f"! coord put /outside no {AT_FIRST_POD}/ {AS_SHOP}")
 
     host.run("coord renew\n" + guide_blocks("Kubernetes")[2])
     host.until("kubectl logs coord-0 | grep 'certificates for clients were loaded'")
