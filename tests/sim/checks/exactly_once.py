@@ -12,7 +12,7 @@ from collections.abc import Generator, Sequence
 from typing import Final, NamedTuple
 
 from coord.core.state.machine import Machine
-from coord.core.state.outcomes import Steps
+from coord.core.state.outcomes import UNKNOWN_COMMAND, Steps
 from coord.core.state.sessions.leases import Session as StoredSession
 from coord.core.state.sessions.reply_bodies import body_of
 from coord.testing.sim.hosts import Host
@@ -82,7 +82,9 @@ class ExactlyOnce:
             outcome = (yield from result) if isinstance(result, Generator) else result
             number = numbers[0]
             known = self._applied.get((session.id, number))
-            if known is None:
+            if outcome is UNKNOWN_COMMAND:
+                pass  # the active level cannot decode it, so it is a write without effect, and may be sent again
+            elif known is None:
                 code = int(outcome) if isinstance(outcome, Code) else 0
                 self._on_applied(session.id, number, _Applied(zxid, code, body_of(outcome)))
             elif known.zxid != zxid:
