@@ -18,6 +18,7 @@ NO_DELETE = [ACL(Permission.ALL & ~Permission.DELETE, "world", "anyone")]
 
 
 @pytest.mark.parametrize(("old", "new", "expected"), [(5, None, 3), (5, 3600, 3), (3600, 5, 0), (None, 5, 0)])
+@on_asyncio
 async def test_addition_applies_its_ttl(old: float | None, new: float | None, expected: int) -> None:
     server = InlineServer()
     async with client_of(server) as client:
@@ -43,6 +44,7 @@ async def test_addition_without_ttl_is_refused_while_a_ttl_runs() -> None:
 
 
 @pytest.mark.parametrize("options", [{"ttl": 5}, {"ttl": None}, {}])
+@on_asyncio
 async def test_counter_resets_although_it_has_children(options: dict[str, Any]) -> None:
     server = InlineServer()
     async with client_of(server) as client:
@@ -59,6 +61,7 @@ async def test_counter_resets_although_it_has_children(options: dict[str, Any]) 
             assert await read_ttl_ms(client, "/failed/ann") == (5000 if options.get("ttl") else None)
 
 
+@on_asyncio
 async def test_refused_addition_leaves_the_ttl_unchanged() -> None:
     server = InlineServer()
     async with client_of(server) as client:
@@ -74,6 +77,7 @@ async def test_refused_addition_leaves_the_ttl_unchanged() -> None:
         assert "/expiring" not in server.znodes
 
 
+@on_asyncio
 async def test_ttl_is_no_way_to_delete_a_znode_that_must_stay() -> None:
     server = InlineServer()
     async with client_of(server) as client:
@@ -90,6 +94,7 @@ async def test_ttl_is_no_way_to_delete_a_znode_that_must_stay() -> None:
 
 
 @pytest.mark.parametrize("is_server_upgraded", [True, False])
+@on_asyncio
 async def test_counters_work_but_keep_their_ttls_during_a_rolling_upgrade(
     monkeypatch: pytest.MonkeyPatch, *, is_server_upgraded: bool
 ) -> None:
@@ -109,6 +114,7 @@ async def test_counters_work_but_keep_their_ttls_during_a_rolling_upgrade(
             assert await client.counter(path).value() == 2
 
 
+@on_asyncio
 async def test_addition_counts_once_if_it_reaches_a_server_that_cannot_decode_it() -> None:
     server = InlineServer()
     refusals = [Reply(Code.MARSHALLING_ERROR)]
