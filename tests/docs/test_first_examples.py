@@ -1,4 +1,4 @@
-"""The elections on the first page and in the README run their function in one process at a time."""
+"""The examples on the first page and in the README have one leader at a time, and replace a killed one."""
 
 import re
 import subprocess
@@ -9,7 +9,15 @@ from pathlib import Path
 import pytest
 
 from coord_client.sync import connect
-from tests.docs.reader import ENDLESS_ELECTIONS, examples_in, is_endless
+from tests.docs.reader import (
+    ENDLESS_ELECTIONS,
+    ROOT,
+    examples_in,
+    is_endless,
+    run_script,
+    shell_blocks,
+    shell_environment,
+)
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.ci]
@@ -46,3 +54,18 @@ def test_one_of_three_processes_runs_the_function_until_it_is_killed(
         wait_until(lambda: sum(len(lines) > 1 for lines in printed().values()) == 2, "another process takes over")
         (second,) = printed().keys() - {first}
         assert int(printed()[second][0].split()[-1]) > int(printed()[first][0].split()[-1]), "the fencing token grows"
+
+
+@pytest.mark.needs("bash")
+def test_second_worker_of_the_pool_replaces_the_killed_leader(coord_address: str, tmp_path: Path) -> None:
+    (block,) = [block for block in shell_blocks("README.md") if "worker_pool.py" in block]
+    (tmp_path / "examples").symlink_to(ROOT / "examples")
+    (tmp_path / ".venv").symlink_to(sys.prefix)
+    # A slow machine needs longer pauses than a reader's. The script's output goes to the file `output`.
+    for line in "w1 leads", "w2 done":
+        block = re.sub(r"sleep \d+\n", f"until grep -q '{line}' output; do sleep 0.1; done\n", block, count=1)
+    check = "until grep -q 'w2 leads' output; do sleep 0.1; done\nkill $w2\nwait $w2\n"
+
+    run_script(block + check, shell_environment() | {"COORD_SERVERS": coord_address}, tmp_path)
+
+    assert re.findall(r"(w\d) leads", (tmp_path / "output").read_text()) == ["w1", "w2"]

@@ -9,11 +9,11 @@ from typing import Final
 
 import click
 
-from tests.bench import uncontended_locks
 from tests.bench.compare import tell
 from tests.bench.figures import CONSENSUS
 from tests.bench.growth import figures
 from tests.bench.growth.plot import plot as plot_growth
+from tests.bench.locks import CONTENDERS
 from tests.bench.places import PLACES
 from tests.bench.recorded.parts import DATA, GROWTH, PARTS
 from tests.bench.recorded.plot import plot
@@ -22,6 +22,12 @@ from tests.bench.recorded.report import Report, Row, markdown, read
 ROOT: Final = Path(__file__).parents[3]
 IMAGES: Final = ROOT / "coord/docs/images"
 PAGES: Final = (ROOT / "README.md", ROOT / "coord/docs/guarantees/performance.md")
+HEADLINES: Final = {
+    "follower": "median time of a write at a follower",
+    "set-16x64": "writes/s, 1,024 at a time",
+    "lock": f"lock hand-offs/s, {CONTENDERS} contenders",
+}
+"""The rows of the README's table, by the keys of CONSENSUS."""
 PASSAGE: Final = re.compile(r"<!-- recorded: (.+?) -->\n.*?<!-- end -->", re.DOTALL)
 
 
@@ -59,18 +65,12 @@ def _places() -> Iterator[str]:
 
 def _summary() -> Iterator[str]:
     """Yield the lines of the README's table."""
-    coord, zookeeper, *_ = recorded("consensus-loopback").names
-    yield f"| place | added round trip | added to fsync | measurement | {coord} | {zookeeper} |"
-    yield "|---|--:|--:|---|--:|--:|"
-    for name, place in PLACES.items():
-        delays = f"{place.added.round_trip_ms:g} ms | {place.added.fsync_ms:g} ms"
-        rows = [(consensus(name)[key], coord, zookeeper) for key in ("follower", "lock")]
-        if place is uncontended_locks.PLACE:
-            rate = dict(zip(uncontended_locks.FIGURES, recorded("uncontended_locks").rows, strict=True))["rate"]
-            rows.append((rate, uncontended_locks.COORD, f"kazoo on {zookeeper}"))
-        for row, *columns in rows:
-            values = " | ".join(row.figure.shown(row.medians[each]) for each in columns)
-            yield f"| {name} | {delays} | {row.figure.title} | {values} |"
+    systems = recorded("consensus-zones").names[:3]  # without the floor
+    yield f"| measurement | {' | '.join(systems)} |\n|---|--:|--:|--:|"
+    for key, title in HEADLINES.items():
+        row = consensus("zones")[key]
+        values = " | ".join(row.figure.shown(row.medians[system]) for system in systems)
+        yield f"| {title} | {values} |"
 
 
 def pages() -> Iterator[tuple[Path, str]]:
