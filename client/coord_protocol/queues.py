@@ -38,6 +38,10 @@ ERROR: Final = "error"
 ITEM_MARK: Final = "/item-"
 """Substring of the path of every item, and of every child of an item."""
 
+LONGEST_CLAIM_SUFFIX: Final = f"{ITEM_MARK}000-0000000000/{CLAIM_PREFIX}{2**63}"
+"""The longest path of a claim below its directory. A directory without room for this suffix is refused, because its
+claims would have invalid paths."""
+
 MAX_TEXT_LENGTH: Final = 1000
 """Number of characters to which a server truncates a holder's name or an error."""
 

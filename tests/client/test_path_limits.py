@@ -8,6 +8,7 @@ import pytest
 from coord_client import BadArguments, Create
 from coord_client.sync import Client, connect
 from coord_protocol.paths import MAX_DEPTH, MAX_PATH_LENGTH
+from coord_protocol.queues import ITEMS, LONGEST_CLAIM_SUFFIX
 from tests.cli.commands import Shell
 
 pytestmark = pytest.mark.e2e
@@ -61,6 +62,19 @@ def test_path_past_a_limit_is_refused(coord_address: str, name: str) -> None:
 def test_path_without_room_for_the_znodes_of_a_recipe_is_refused(coord_address: str, name: str) -> None:
     assert_refused(coord_address, RECIPES[name], "/a/".ljust(MAX_PATH_LENGTH - 2, "b"), "4,096")
     assert_refused(coord_address, RECIPES[name], "/a" * MAX_DEPTH, "128")
+
+
+def test_queue_accepts_only_items_that_can_be_taken(coord_address: str) -> None:
+    longest = "/".ljust(MAX_PATH_LENGTH - len(f"/{ITEMS}{LONGEST_CLAIM_SUFFIX}"), "a")
+    deepest = "/a" * (MAX_DEPTH - 3)
+    assert_refused(coord_address, RECIPES["queue"], longest + "a", "4,096")
+    assert_refused(coord_address, RECIPES["queue"], deepest + "/a", "128")
+
+    with connect(coord_address) as client:
+        for path in longest, deepest:
+            client.queue(path).put(b"job")
+            with client.queue(path).take(timeout=5) as item:
+                assert item.value == b"job"
 
 
 def test_sequence_number_counts(coord_address: str) -> None:

@@ -27,6 +27,7 @@ from coord_protocol.queues import (
     DEAD,
     ERROR,
     ITEMS,
+    LONGEST_CLAIM_SUFFIX,
     MAX_RETRY_DELAY_MS,
     MAX_TEXT_LENGTH,
     RESERVATION_MS,
@@ -34,14 +35,9 @@ from coord_protocol.queues import (
     Health,
     Settlement,
     is_item_name,
-    item_prefix,
     retry_delay_ms,
 )
 from coord_protocol.requests import MAX_ZNODE_TTL_MS
-
-_LONGEST_CLAIM_SUFFIX: Final = f"/{item_prefix(0)}{0:010}/{CLAIM_PREFIX}{2**63}"
-"""The longest path of a claim below its directory. A directory without room for this suffix is refused, because its
-claims would have invalid paths."""
 
 _REMOVALS: Final = Settlement.CONSUME, Settlement.TO_DEAD, Settlement.TO_ITEMS
 """The settlements that delete or move an item."""
@@ -242,7 +238,7 @@ def _due_after(tree: Tree, delay_ms: int) -> int:
 
 def _directory_refusal(tree: Tree, directory: str) -> Code | None:
     """Return the error code if this path cannot be a directory of items. Report a valid path to `note_access`."""
-    if not is_valid_path(directory + _LONGEST_CLAIM_SUFFIX) or not directory or is_system_path(directory):
+    if not is_valid_path(directory + LONGEST_CLAIM_SUFFIX) or not directory or is_system_path(directory):
         return Code.BAD_ARGUMENTS
     tree.indexes.note_access(directory)
     if tree.indexes.policies is not None and tree.indexes.policies.is_crdt(directory):
