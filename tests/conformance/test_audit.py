@@ -1,6 +1,9 @@
 """Each write has exactly one audit record, with its client and its true result. `test_commands.py` reads the file."""
 
+from coord_protocol.errors import Code
+from coord_protocol.extensions import PutProtectedRequest
 from coord_protocol.records import ACL, Permission
+from coord_protocol.requests import OpCode
 from tests.conformance.exemptions import Exemption
 from tests.conformance.kinds import Kind
 from tests.conformance.stage import Stage
@@ -40,3 +43,16 @@ def test_record_names_the_client_and_the_zxid(kind: Kind) -> None:
     assert (record["users"], record["result"], record["bytes"]) == (["digest:alice"], "ok", len(kind.data(2)))
     zxid = stage.world.leader.machine.znodes[stage.znode].mzxid
     assert record.get("zxid") == (None if Exemption.AUDIT_ZXID.covers(kind) else zxid)
+
+
+def test_put_with_an_acl_is_recorded_without_the_password(kind: Kind) -> None:
+    stage = Stage(kind, audit=True)
+    client = stage.session()
+    acl = [ACL(Permission.READ, "digest", "alice:aYXlLOpEooaV1cRAvUL1fp9Qt7E=")]
+    take_records(stage.world)
+
+    code = client.ask(OpCode.PUT_PROTECTED, PutProtectedRequest(stage.znode, kind.data(1), acl, 0)).code
+
+    (record,) = take_records(stage.world)
+    assert (record["operation"], record["path"], record["acl"]) == ("put_protected", stage.znode, ["digest:alice:r"])
+    assert record["result"] == Code(code).name.lower()
