@@ -29,7 +29,6 @@ from tests.docs.reader import (
     examples_in,
     in_background,
     run_script,
-    shell_blocks,
     shell_environment,
 )
 from tests.java import SHORT_LIVED
@@ -257,8 +256,8 @@ def one_server() -> Environment:
 @pytest.mark.needs("zookeeper")
 @pytest.mark.timeout(180)
 def test_guide_requires_a_login_with_a_password(tmp_path: Path) -> None:
-    """`tests/server/security/logins/test_kerberos.py` runs the remaining blocks of the page."""
-    serve, log_in, zkcli = shell_blocks("coord/docs/guides/sasl.md")[:3]
+    """`tests/server/security/logins/test_kerberos.py` runs the blocks about Kerberos."""
+    serve, log_in, zkcli = decode_commands("Log in with a password")
     only_with_login = f"{log_in.rstrip()} --timeout 30; if coord ls / --timeout 1; then false; fi"
     script = f"""
         PATH=$PATH:{Path(ZKCLI).parent}
