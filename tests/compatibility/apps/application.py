@@ -15,7 +15,7 @@ from tests.docs.reader import BLOCK, ROOT
 EXAMPLE_SERVERS: Final = "10.0.0.1:2181,10.0.0.2:2181,10.0.0.3:2181"
 """The servers as the page names them."""
 
-PAGE: Final = "coord/docs/guides/applications.md"
+PAGE: Final = "coord/docs/guides/from-zookeeper.md"
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +74,7 @@ class Site:
 
     def documented(self, language: str) -> str:
         """Return the code block in that language from the application's section, with the servers of this run."""
-        section = (ROOT / PAGE).read_text().split(f"\n## {self.section}\n")[1].split("\n## ")[0]
+        section = (ROOT / PAGE).read_text().split(f"\n### {self.section}\n")[1].split("\n### ")[0]
         (text,) = [block["text"] for block in BLOCK.finditer(section) if block["language"] == language]
         return text.replace(EXAMPLE_SERVERS, self.servers)
 
