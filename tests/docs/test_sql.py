@@ -2,6 +2,7 @@
 
 import subprocess
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
@@ -238,6 +239,28 @@ def test_database_timeout_unblocks_the_successor_of_a_stuck_holder(database: Dat
             stuck.execute("UPDATE accounts SET balance = 1")
 
     assert database.balance() == 100
+
+
+@pytest.mark.parametrize("level", ["REPEATABLE_READ", "SERIALIZABLE"])
+def test_strict_isolation_needs_a_retry_after_waiting_for_the_fence(level: str, database: Database) -> None:
+    import psycopg
+
+    deposit = load_deposit(example_after("psycopg"))
+
+    with closing(database.connect()) as successor, ThreadPoolExecutor() as pool:
+        successor.isolation_level = psycopg.IsolationLevel[level]
+        with database.direct.transaction():
+            deposit(database.direct, 1, OLD_TOKEN)
+            first_try = pool.submit(deposit, successor, 100, NEW_TOKEN)
+            wait_until(lambda: database.direct.execute("SELECT 1 FROM pg_locks WHERE NOT granted").fetchone())
+
+        with pytest.raises(psycopg.errors.SerializationFailure) as raised:
+            first_try.result()
+        assert "admit_in_sql" in [entry.name for entry in raised.traceback]
+        assert database.balance() == 1
+        deposit(successor, 100, NEW_TOKEN)
+
+    assert database.balance() == 101
 
 
 def test_statement_outlives_its_killed_process(database: Database, host: str) -> None:
