@@ -1,4 +1,4 @@
-"""The programs in Java, Go, a shell and Python at the end of the guide to locks share one lock."""
+"""The programs in Java, Go, a shell and Python in the guide to other languages share one lock."""
 
 import os
 import shlex
@@ -32,7 +32,7 @@ CLASSPATH = ":".join(str(JARS / f"{name}.jar") for name in LIBRARIES)
 
 
 def test_each_program_waits_for_the_lock(coord_address: str, tmp_path: Path) -> None:
-    page = examples_in("coord/docs/guides/locks.md")  # the last example in each language
+    page = examples_in("coord/docs/guides/other-languages.md")
     sources = {each.language: each.text.replace("127.0.0.1:2181", coord_address) for each in page}
     (tmp_path / "Report.java").write_text(sources["java"])
     (tmp_path / "report.go").write_text(sources["go"])
