@@ -94,11 +94,19 @@ SCENES: dict[str, dict[str, Scene]] = {
             """),
     },
     "coord/docs/guides/periodic-jobs.md": {
-        "while True": endless(
+        "run.scheduled_at": endless(
             "writing the report for",
             """
             once_per = client.once_per
             client.once_per = lambda path, _, **options: once_per(path, "* * * * * *", **options)
+            """,
+        ),
+        "enqueue_nightly": endless(
+            "sending an invoice to ann...sending an invoice to bob",
+            """
+            from coord_client import Client
+            once_per = Client.once_per
+            Client.once_per = lambda client, path, _, **options: once_per(client, path, "* * * * * *", **options)
             """,
         ),
     },
@@ -125,7 +133,8 @@ SCENES: dict[str, dict[str, Scene]] = {
             """
         ),
     },
-    "coord/docs/guides/groups.md": {
+    "coord/docs/guides/recipes.md": {
+        "EventType": endless("2 apples"),
         "/services/mail": Scene("async def serve_requests(): print(list(servers.values()))", prints="10.0.0.7"),
         "read_valid": Scene(
             after="""
@@ -179,12 +188,6 @@ SCENES: dict[str, dict[str, Scene]] = {
         ),
         "/monthly-report": Scene('await client.ensure_path("/monthly-report")'),
     },
-    "coord/docs/guides/other-recipes.md": {
-        "EventType": endless("2 apples"),
-    },
-    "coord/docs/guides/partitions.md": {
-        "/consumers/orders": endless("reading shard 3"),
-    },
     "coord/docs/guides/queues.md": {
         "delay=3600": Scene('await client.delete("/queues/mails", recursive=True)'),
         ".run(send)": endless("sending to bob sending to alice", MAIL),
@@ -224,6 +227,7 @@ SCENES: dict[str, dict[str, Scene]] = {
         ),
     },
     "coord/docs/guides/workers.md": {
+        "/consumers/orders": endless("reading shard 3"),
         "send_invoice": Scene(
             """
             import signal
