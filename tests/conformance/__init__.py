@@ -1,4 +1,4 @@
-"""The same rules in every kind of subtree. `coord/docs/guarantees/subtrees.md` describes them for users.
+"""The same rules in every kind of subtree. `coord/docs/concepts/consistency.md` describes them for users.
 
     kinds        the kinds of subtrees, with a valid write for each, and what a read then shows
     exemptions   the rules that a kind breaks on purpose: one for each exception on that page

@@ -1,4 +1,4 @@
-"""Rules that a kind of subtree breaks on purpose. `coord/docs/guarantees/subtrees.md` explains them."""
+"""Rules that a kind of subtree breaks on purpose. `coord/docs/concepts/consistency.md` explains them."""
 
 from enum import Enum
 

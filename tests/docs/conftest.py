@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from coord.testing.local.ports import free_ports
-from tests.docs.reader import Environment, installations, uv
+from tests.docs.reader import FULL_INSTALLATION, Environment, uv
 from tests.servers import serving
 
 
@@ -53,9 +53,8 @@ def network() -> str:
 def server(
     install: Callable[[str], Environment], network: str, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[str]:
-    """`host:port` of a server that is installed and started as README.md says."""
-    (command,) = installations("README.md")
-    coord = shutil.which("coord", path=install(command)["PATH"])
+    """`host:port` of a server that is installed and started as the pages say."""
+    coord = shutil.which("coord", path=install(FULL_INSTALLATION)["PATH"])
     assert coord is not None
     address, directory = f"{network}.1:2181", tmp_path_factory.mktemp("server")
     with serving([coord, "serve", "--client", address, "--data", str(directory / "data")], address, directory):

@@ -104,6 +104,10 @@ def installations(page: str) -> list[str]:
     return re.findall(r"^pip install .*", text, re.MULTILINE)
 
 
+FULL_INSTALLATION = installations("coord/docs/installation.md")[0]
+"""The command that installs the server, the commands and the client."""
+
+
 def run(command: Sequence[str], environment: Environment, directory: Path, timeout: int = 40) -> tuple[int, str]:
     """Run a command, then kill all processes that it has started. Returns its exit code and its output.
 

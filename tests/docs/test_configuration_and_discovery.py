@@ -199,7 +199,7 @@ def test_discovery_continues_through_an_outage_and_a_deletion(host: Host) -> Non
 
 
 def test_shell_discovery_follows_registrations_and_expiries(host: Host) -> None:
-    register, script, watch = shell_blocks("coord/docs/guides/groups.md")
+    register, script, watch = shell_blocks("coord/docs/guides/recipes.md")
     quick_register = register.replace("sleep 3", "sleep 0.2").replace("--ttl 15", "--ttl 5")
     host.install_script("register.sh", f"#!/bin/sh\n{quick_register}")
     host.install_script("upstreams.sh", script)

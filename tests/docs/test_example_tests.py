@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.reader import ROOT, Environment, installations, run
+from tests.docs.reader import ROOT, TESTING_GUIDE, Environment, installations, run
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("uv")]
 
@@ -26,7 +26,7 @@ def test_instructions_work(name: str, summary: str, install: Callable[[str], Env
     shutil.copy(ROOT / "pyproject.toml", tmp_path)  # its options for pytest must not apply
     example = tmp_path / "examples" / name
     ((packages, command),) = re.findall(r"pip install (.*)\n +(pytest .*)", example.read_text())
-    (installation,) = installations("README.md")
+    (installation,) = installations(TESTING_GUIDE)
     missing = [package for package in packages.split() if package not in installation.split()]
 
     _, output = run(command.split(), install(" ".join([installation, *missing])), example.parent, timeout=100)
@@ -34,4 +34,4 @@ def test_instructions_work(name: str, summary: str, install: Callable[[str], Env
     assert re.search(f"= {summary} in ", output), output  # a warning would appear in this line too
     assert all("unfenced" in failure for failure in re.findall(r"FAILED (\S+)", output))
     if example.parent.name == "testing":
-        assert missing == [], "the README installs what these examples need"
+        assert missing == [], "the guide to testing installs what these examples need"

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.reader import Environment, blocks, installations, run_script, shell_blocks
+from tests.docs.reader import FULL_INSTALLATION, Environment, blocks, run_script, shell_blocks
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(360)]
 
@@ -86,8 +86,7 @@ def test_operations(install: Callable[[str], Environment], network: str, tmp_pat
     assert all(decode_commands(*section) for section in CHECKS)
     script = FUNCTIONS + "".join("".join(decode_commands(*section)) + checks for section, checks in CHECKS.items())
     script = script.replace("for n in 1 2 3", "for n in 1 3 4")  # the restores follow the replacement of member 2
-    (installation,) = installations("README.md")
-    environment = install(installation)
+    environment = install(FULL_INSTALLATION)
 
     run_script(script.replace("127.0.0.1", f"{network}.1"), environment, tmp_path, 300)
 

@@ -1,4 +1,4 @@
-"""Run every example of the pages twice in a row, against a server that is started as README.md says.
+"""Run every example of the pages twice in a row, against a server that is started as the pages say.
 
     ```python    a whole program, run with pytest if it has tests; or lines that await, and use a `client`
     ```console   a shell command after each `$ `, then its output; times, tokens and ids match any value of the same
@@ -23,6 +23,7 @@ import pytest
 
 from tests.docs.reader import (
     CLIENT_GUIDE,
+    FULL_INSTALLATION,
     MARKDOWN,
     ROOT,
     SQL_GUIDE,
@@ -42,29 +43,29 @@ from tests.docs.scenes import SCENES, Scene, endless
 from tests.waiting import wait_until
 
 NEED_ONLY_THE_CLIENT = (
-    *("connecting", "configuration", "elections", "workers", "queues", "partitions", "replicated-state"),
-    *("groups", "other-recipes", "frameworks", "from-kazoo-or-redis", "locks", "leases", "periodic-jobs"),
+    *("connecting", "configuration", "elections", "workers", "queues", "replicated-state"),
+    *("recipes", "other-languages", "frameworks", "from-kazoo-or-redis", "locks", "leases", "periodic-jobs"),
 )
 """The guides whose examples run on asyncio without the server's package, and then on trio."""
-PAGES = {  # and the pages that say what to install for them
+PAGES = {  # and the commands that install what they need
     **{
-        str(page.relative_to(ROOT)): "README.md"
+        str(page.relative_to(ROOT)): [FULL_INSTALLATION]
         for page in sorted(MARKDOWN)
         if any(example.language in ("python", "console") for example in examples_in(str(page)))
-        and page != ROOT / "coord/docs/guides/applications.md"  # see `tests/compatibility/apps`
+        and page != ROOT / "coord/docs/guides/from-zookeeper.md"  # see `tests/compatibility/apps`
         and page != ROOT / "coord/docs/index.md"  # see `test_first_examples.py`
         and page != ROOT / "coord/docs/guides/security.md"  # see `test_security.py`
         and page != ROOT / SQL_GUIDE  # see `test_sql.py`
         and page != ROOT / "coord/docs/tutorial.md"  # see `test_tutorial.py`
     },
     **{
-        str(module.relative_to(ROOT)): CLIENT_GUIDE
+        str(module.relative_to(ROOT)): installations(CLIENT_GUIDE)
         for module in sorted((ROOT / "client" / "coord_client").rglob("*.py"))
         if examples_in(str(module)) and "recipes" not in module.parts  # `test_api_reference.py` runs the recipes
     },
-    **{f"coord/docs/guides/{name}.md": CLIENT_GUIDE for name in NEED_ONLY_THE_CLIENT},
-    "client/README.md": CLIENT_GUIDE,
-    TESTING_GUIDE: TESTING_GUIDE,
+    **{f"coord/docs/guides/{name}.md": installations(CLIENT_GUIDE) for name in NEED_ONLY_THE_CLIENT},
+    "client/README.md": installations(CLIENT_GUIDE),
+    TESTING_GUIDE: installations(TESTING_GUIDE),
 }
 IN_CI_TIER = ("README.md", CLIENT_GUIDE)
 """The pages that run for each merge. All other pages run in the slow tier."""
@@ -168,7 +169,7 @@ RUNNERS = {"python": run_python, "console": run_console}
     "page", [page if page in IN_CI_TIER else pytest.param(page, marks=pytest.mark.slow) for page in PAGES]
 )
 def test_examples_run_twice(page: str, server: str, install: Callable[[str], Environment], tmp_path: Path) -> None:
-    commands = installations(PAGES[page])
+    commands = PAGES[page]
     complaints = [
         f"{page}:{example.line}\n{complaint}"
         for command in (commands[0], commands[-1])

@@ -15,11 +15,11 @@ from coord_client.renewal import tls_files
 from coord_client.sync import connect
 from tests.cli.setup.clusters import coord, local_hosts, serving
 from tests.docs.reader import (
+    FULL_INSTALLATION,
     Environment,
     blocks,
     copy_sources,
     examples_in,
-    installations,
     run_script,
     shell_environment,
     uv,
@@ -190,9 +190,8 @@ def test_no_write_is_lost_from_installation_to_replacement(
     check_out(tmp_path / "old", __version__)
     check_out(tmp_path / "new", NEXT_RELEASE)
     uv("export", "--frozen", "--no-hashes", "--no-emit-workspace", "--output-file", tmp_path / "versions")
-    (installation,) = installations("README.md")
     environment = {name: value for name, value in os.environ.items() if not name.startswith(("COORD_", "PYTHON"))} | {
-        "PATH": f"{install(installation)['PATH']}:{os.environ['PATH']}",
+        "PATH": f"{install(FULL_INSTALLATION)['PATH']}:{os.environ['PATH']}",
         "UV_PYTHON": sys.executable,
         "UV_CONSTRAINT": str(tmp_path / "versions"),
         "WRITER": str(Path(__file__).with_name("writer.py")),

@@ -19,8 +19,12 @@ from tests.waiting import WAIT_TIMEOUT, wait_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.ci]
 
+LOOP = r"print\(.*\n +await (\w+)\.sleep.*"
+"""The body of an example's loop."""
+
 STEP = """
 import asyncio, os, pathlib, time
+import anyio
 
 def handle(part, offset):
     os.write(1, f"{os.getpid()} {part} begin {offset}\\n".encode())
@@ -31,7 +35,7 @@ async def step(grant):
     part = grant.path.rpartition("/")[2]
     saved = pathlib.Path(part)
     offset = int(saved.read_text()) if saved.exists() else 0
-    await asyncio.to_thread(handle, part, offset)
+    await anyio.to_thread.run_sync(handle, part, offset)
     saved.write_text(str(offset + 1))
 """
 
@@ -48,17 +52,17 @@ asyncio.run(main())
 
 def build_worker(page: str, address: str) -> str:
     """Return the source of a whole program with the page's example."""
-    (source,) = [example.text for example in examples_in(page) if "should_stop" in example.text]
-    if "asyncio.run" not in source:
+    (source,) = [example.text for example in examples_in(page) if re.search(LOOP, example.text)]
+    if "trio.run" not in source:
         source = MAIN.format(textwrap.indent(source, " " * 8))
-    source, replaced = re.subn(r"print\(.*\n +await (\w+)\.sleep.*", r"await step(\1)", source)
+    source, replaced = re.subn(LOOP, r"await step(\1)", source)
     assert replaced == 1
     return STEP + source.replace("127.0.0.1:2181", address)
 
 
 @pytest.mark.parametrize(
     ("page", "members", "parts"),
-    [("README.md", "/scheduler", 1), ("coord/docs/guides/partitions.md", "/consumers/orders/workers", 4)],
+    [("README.md", "/scheduler", 1), ("coord/docs/guides/workers.md#share-partitions", "/consumers/orders/workers", 4)],
 )
 def test_steps_neither_overlap_nor_repeat(
     page: str, members: str, parts: int, coord_address: str, tmp_path: Path

@@ -81,7 +81,7 @@ def test_names_link_to_the_reference_unless_they_belong_to_another_library(site:
         return {re.sub(r"<.*?>", "", name): address for address, name in found}
 
     assert links("guides/locks")["held.check()"] == "recipes.html#coord_client.Held.check"
-    assert links("guides/partitions")["Partition"] == "recipes.html#coord_client.Partition"
+    assert links("guides/workers")["Partition"] == "recipes.html#coord_client.Partition"
     assert links("guides/troubleshooting")["coord queue list /jobs"] == "commands.html#coord-queue-list"
     assert links("concepts/raft")["timing.election"] == "settings.html#timing-election"
     assert {"Counter", "Lock", "Queue"} & links("guides/from-kazoo-or-redis").keys() == set()
@@ -153,7 +153,7 @@ def test_search_for_partitioned_finds_both_meanings_first(site: Path, browser: A
 
     browser.find_element("css selector", "input.sidebar-search").send_keys("partitioned\n")
 
-    assert browser.find_element("css selector", "ul.search li:nth-child(1) a[href^='guides/partitions.html']")
+    assert browser.find_element("css selector", "ul.search li:nth-child(1) a[href^='guides/workers.html']")
     assert browser.find_element("css selector", "ul.search li:nth-child(2) a[href^='concepts/raft.html']")
 
 

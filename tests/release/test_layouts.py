@@ -19,5 +19,5 @@ def test_released_layouts_are_unchanged() -> None:
 
     problems = [f"{line}\n    restore this; {ADVICE[line.split()[0]]}" for line in sorted(changed)]
 
-    heading = "the last release depends on layouts that have changed; see coord/docs/contributing/versions.md"
+    heading = "the last release depends on layouts that have changed; see coord/docs/contributing/releasing.md"
     assert not problems, "\n".join([heading, *problems])

@@ -10,7 +10,7 @@ GET = "python get(path, version=..., *, timeout=...)"
 
 @pytest.mark.ci
 def test_public_names_of_the_last_release_still_work() -> None:
-    """Keep the old name. coord/docs/contributing/versions.md says what its removal needs."""
+    """Keep the old name. coord/docs/contributing/releasing.md says what its removal needs."""
     assert broken(NAMES.read_text().splitlines(), public_names()) == []
 
 

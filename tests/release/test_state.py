@@ -11,7 +11,7 @@ from tests.release.state import describe_states
 ADVICE: Final = (
     "members of an earlier version compute these values differently. In a rolling upgrade, a member with another digest"
     " discards its data, and members exchange snapshots and sessions. Keep the old behaviour until a new feature level"
-    ' is active: see "Changing the state" in coord/docs/contributing/versions.md'
+    ' is active: see "Changing the state" in coord/docs/contributing/releasing.md'
 )
 
 

@@ -28,7 +28,7 @@ EXCLUSIONS = (
     Exclusion(
         "a disk loses data, and no other member could notice that",
         "faults.injector:FaultInjector._is_known_without",
-        "guides/backup.md#rollbacks-that-a-member-cannot-notice",
+        "guarantees/rollbacks.md#rollbacks-that-a-member-cannot-notice",
     ),
     Exclusion(
         "a snapshot is damaged, and no older snapshot and log can replace it",
@@ -43,12 +43,12 @@ EXCLUSIONS = (
     Exclusion(
         "members are upgraded although an initial member has never run",
         "faults.injector:FaultInjector._upgrade",
-        "contributing/versions.md#a-new-cluster",
+        "contributing/releasing.md#a-new-cluster",
     ),
     Exclusion(
         "a clone has the address of its original in its settings, and starts while the original is down",
         "faults.clones:_other_address_of",
-        "guides/backup.md#clones",
+        "guarantees/rollbacks.md#clones",
     ),
     Exclusion(
         "a server of the old cluster starts again after a rebuild",
@@ -73,12 +73,12 @@ EXCLUSIONS = (
     Exclusion(
         "a query by time is judged although the cluster's time jumps during the query",
         "programs.past:PastReader",
-        "guides/history.md#times-and-wrong-clocks",
+        "reference/tools.md#times-and-wrong-clocks",
     ),
     Exclusion(
         "a query must return a large value that a member has dropped",
         "programs.past:PastReader._on_gap",
-        "guides/history.md#large-values",
+        "reference/tools.md#large-values",
     ),
 )
 

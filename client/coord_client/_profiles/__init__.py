@@ -6,5 +6,5 @@
     values     parses the text of each option
     implicit   lists the clients whose servers the environment has chosen, for the pytest fixtures
 
-coord/docs/guides/command-line.md describes the variables, the file and the rules for users.
+For users, coord/docs/guides/command-line.md describes the variables and the file, and reference/tools.md the rules.
 """
