@@ -2,6 +2,7 @@
 
 import ast
 import inspect
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -13,6 +14,7 @@ from click.testing import CliRunner
 import coord.cli
 from coord.cli import COMMANDS, main
 from coord.cli.common.exit_codes import ExitCode, Failure, choose_exit_code, errors_as_exit_codes
+from coord.server.configuration.keys import KEYS
 from coord_protocol import errors
 from coord_protocol.errors import ConnectionLost, CoordError, NoNode, OperationTimeout
 from tests.cli.commands import all_commands
@@ -45,6 +47,17 @@ def test_help_fits_on_a_screen() -> None:
 
     assert len(lines) <= 52
     assert len(main.list_commands(click.Context(main))) <= 32
+
+
+def test_help_of_serve_groups_the_settings_by_table() -> None:
+    output = CliRunner().invoke(main, ["serve", "--help"], terminal_width=78).output
+    sections = re.split(r"\n\n(?=\S.*:\n)", output)[1:]
+
+    groups = [set(re.findall(r"^  (?:-h, )?(--[\w-]+)", section, re.MULTILINE)) for section in sections]
+
+    tables = dict.fromkeys(key.table for key in KEYS.values())
+    flags_by_table = [{key.flag for key in KEYS.values() if key.flag and key.table == table} for table in tables]
+    assert groups == [{"--config", "--check", "--help"}, *flags_by_table]
 
 
 def test_every_option_has_help_text() -> None:

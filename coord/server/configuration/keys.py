@@ -39,6 +39,11 @@ class Key:
     info: SettingInfo
 
     @property
+    def table(self) -> str:
+        """Table of the configuration file, such as `timing`; "" for a general setting."""
+        return self.name.rpartition(".")[0]
+
+    @property
     def variable(self) -> str:
         """Name of the environment variable."""
         return "COORD_" + self.name.upper().replace(".", "_")

@@ -28,7 +28,7 @@ MIB = 1024 * 1024
 
 def settings() -> Iterator[str]:
     tables = {field.name: field.type.__doc__ for field in fields(Settings)}
-    for name, keys in groupby(KEYS.values(), lambda key: key.name.rpartition(".")[0]):
+    for name, keys in groupby(KEYS.values(), lambda key: key.table):
         yield from (f"## The table `{name}`", *paragraphs(tables[name])) if name else ("## General settings",)
         for key in keys:
             default = key.info.default or (f"`{key.default_text}`" if key.default_text else "none")
