@@ -4,6 +4,7 @@ import ast
 import importlib
 import inspect
 import pydoc
+import re
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -16,6 +17,7 @@ from coord.docs._extensions.public_api import PACKAGES
 from coord_client import Stream, sync
 from coord_client.fencing import FileFence
 from coord_client.renewal import Renewable
+from coord_client.sync._facade import get_facade_class
 from tests.client.sync.sync_stubs import PATH
 from tests.waiting import WAIT_TIMEOUT
 
@@ -24,6 +26,7 @@ STUB_CLASSES = {kind.name: kind for kind in ast.parse(PATH.read_text()).body if 
 BASE_CLASSES = {"Grant", "_BaseClient", "_Lockable", "_Role"}
 """Classes of the stub that have no objects of their own."""
 PASSWORD = "tiger"
+ASYNC_SYNTAX = re.compile(r".*(?:\bawait\b|\basync\s+(?:with|for|def)\b).*")
 
 
 def test_each_public_method_has_its_docstring_in_the_stub() -> None:
@@ -36,6 +39,28 @@ def test_each_public_method_has_its_docstring_in_the_stub() -> None:
     ]
 
     assert undocumented == []
+
+
+def test_stub_has_no_async_syntax() -> None:
+    """Only the module's own docstring compares the two clients."""
+    _, _, declarations = PATH.read_text().split('"""', 2)
+
+    assert ASYNC_SYNTAX.findall(declarations) == []
+
+
+@pytest.mark.parametrize("module_name", ["sync", "crdt", "fencing", "reads", "renewal"])
+def test_help_for_threads_has_no_async_syntax(module_name: str) -> None:
+    """Both clients share some classes, such as `Draft`, whose docstrings are therefore not adapted for threads."""
+    module = importlib.import_module(f"coord_client.{module_name}")
+    exported = [getattr(module, name) for name in module.__all__]
+    functions = [value for value in exported if inspect.isfunction(value) and not inspect.iscoroutinefunction(value)]
+    classes = [kind for kind in exported if isinstance(kind, type)]
+    if module is not sync:
+        classes = [get_facade_class(kind) or kind for kind in classes]
+
+    texts = [pydoc.plain(pydoc.render_doc(value)) for value in (*functions, *classes)]
+
+    assert ASYNC_SYNTAX.findall("\n".join(texts)) == []
 
 
 @pytest.mark.parametrize("module_name", MODULES)

@@ -122,12 +122,10 @@ class AnyQueue(Protocol[J]):
 class Draft(CallbackArgument, MutableMapping[str, V]):
     """A mutable mapping through which the function of an update reads and changes the records.
 
-    The function may change the mapping itself, and the objects in it:
+    The function that you pass to `Replicated.update` may change the mapping itself, and the objects in it:
 
         def deposit(draft):
             draft["ann"].balance += 5
-
-        await accounts.update(deposit)
 
     A draft is valid only while its function runs. The keys are in no particular order.
 
