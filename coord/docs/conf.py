@@ -23,9 +23,6 @@ exclude_patterns = ["_build"]
 default_role = "literal"  # docstrings mark names with single backticks, as Markdown does
 
 python_maximum_signature_line_length = 80
-# Signatures show these aliases, and not their long unions.
-autodoc_type_aliases = {name: f"~coord_client.renewal.{name}" for name in ("Auth", "Tls")}
-python_use_unqualified_type_names = True
 toc_object_entries_show_parents = "hide"
 
 myst_heading_anchors = 4  # the same anchors as on GitHub, so that links work in both places

@@ -7,32 +7,36 @@ import pkgutil
 import re
 import sys
 import textwrap
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from importlib import import_module
 from pathlib import Path
 from types import ModuleType
-from typing import NamedTuple
+from typing import Literal, NamedTuple, overload
 
 import pytest
 import trio
 
 import coord
 import coord_client
+from coord.docs._extensions.api_entries import read_entry
+from coord.docs._extensions.api_parts import API_PARTS
+from coord.docs._extensions.declarations import Function
+from coord.docs._extensions.public_api import exported
 from coord_client import sync
 from coord_protocol import errors
 from tests.client.every_recipe import RECIPE_METHODS
-from tests.docs.reader import ROOT, run
+from tests.docs.reader import ROOT, examples_in, run
+from tests.docs.reference.api import LANGUAGE
 
 PAGES = ROOT / "coord" / "docs" / "reference"
 ERRORS = [name for name in coord_client.__all__ if isinstance(getattr(errors, name, None), type)]
 EXAMPLE = re.compile(r"\n\n((?: {4}.*\n|\n)+)")
 
 
-def names_on(page: str) -> list[str]:
-    """Return the names in the `api` directives of a page."""
-    return re.findall(r"^ {3}(coord[\w.]*)$", (PAGES / f"{page}.md").read_text(), re.MULTILINE)
-
-
-RECIPES = [name for name in names_on("recipes") if inspect.ismodule(pkgutil.resolve_name(name))]
+NAMES = [name for names in API_PARTS.values() for name in names]
+MODULES = [name for name in NAMES if inspect.ismodule(pkgutil.resolve_name(name))]
+RECIPES = [name for name in MODULES if name.startswith("coord_client.recipes.")]
 
 
 class Careless:
@@ -62,6 +66,24 @@ class Pair(NamedTuple):
     left: int
 
 
+Key = int | str
+TIMEOUT = 2.5
+MISSING = object()
+
+
+@asynccontextmanager
+async def open_pairs(left: Key, /, *pairs: "Pair") -> AsyncIterator[Pair]:
+    yield pairs[0]
+
+
+@overload
+def wait(timeout: float = ...) -> None: ...
+@overload
+def wait(*, until: object = ...) -> Literal["late"]: ...
+def wait(timeout: float = TIMEOUT, *, until: object = MISSING) -> str | None:
+    return None
+
+
 @pytest.fixture
 def extension() -> ModuleType:
     """The extension. It is imported late, because it needs Sphinx."""
@@ -70,9 +92,9 @@ def extension() -> ModuleType:
 
 @pytest.mark.needs("site")
 def test_missing_docstrings_and_arguments_are_reported(extension: ModuleType) -> None:
-    defects = [each for name in ("Careless", "Pair", "ERRORS") for each in extension.defects_of(f"{__name__}.{name}")]
+    entries = {name: read_entry(f"{__name__}.{name}") for name in ("Careless", "Pair", "ERRORS")}
 
-    assert [each.replace(f"{__name__}.", "") for each in defects] == [
+    assert [defect for name, entry in entries.items() for defect in extension.defects_of(entry, name)] == [
         "the docstring of Careless does not explain the argument `timeout`",
         "Careless.count has no docstring",
         "Careless.silent has no docstring",
@@ -100,13 +122,51 @@ def test_build_fails_for_missing_name_and_for_missing_docstring(tmp_path: Path) 
     assert "coord_client.Stat" not in missing
 
 
-@pytest.mark.needs("site")
-def test_default_that_is_no_python_is_shown_as_dots(extension: ModuleType) -> None:
-    arguments = "(a: int = 1, b: F = <bound method f of <G (x)>>, c: T = (<class 'A'>, <class 'B'>), d: V = Ellipsis)"
+@pytest.mark.parametrize(
+    ("name", "shown"),
+    [
+        ("open_pairs", ["open_pairs(left: int | str, /, *pairs: Pair) -> AbstractAsyncContextManager[Pair]"]),
+        ("wait", ["wait(timeout: float = 2.5) -> None", "wait(*, until: object = ...) -> Literal['late']"]),
+        ("Pair", ["Pair(left: int)"]),
+    ],
+)
+def test_signature_is_shown_as_callers_see_it(name: str, shown: list[str]) -> None:
+    entry = read_entry(f"{__name__}.{name}")
 
-    shown, _ = extension.correct_signature(None, "function", "f", len, None, arguments, None)
+    assert [signature.format(name) for signature in entry.signatures] == shown
 
-    assert shown == "(a: int = 1, b: F = ..., c: T = ..., d: V = ...)"
+
+@pytest.mark.parametrize("name", NAMES)
+def test_signatures_have_the_parameters_of_the_real_calls(name: str) -> None:
+    entry = read_entry(name)
+    calls = {name: entry} | {f"{name}.{member.name}": member for member in entry.members}
+
+    for call_name, call in calls.items():
+        if call.signatures:
+            real = set(inspect.signature(pkgutil.resolve_name(call_name)).parameters) - {"self"}
+            assert {parameter for signature in call.signatures for parameter in signature.names} == real, call_name
+
+
+def test_committed_pages_describe_each_public_name_and_member() -> None:
+    """Members count if the class declares them, or has them from a base on the pages."""
+    blocks = [block for page in PAGES.glob("*.md") for block in examples_in(str(page)) if block.language == LANGUAGE]
+    statements = [statement for block in blocks for statement in ast.parse(block.text).body]
+    shown = {node.name: node for node in statements if isinstance(node, ast.ClassDef | Function)}
+
+    def described_members(name: str) -> set[str]:
+        node = shown.get(name)
+        if not isinstance(node, ast.ClassDef):
+            return set()
+        own = {member.name for member in node.body if isinstance(member, Function) and ast.get_docstring(member)}
+        return own.union(*(described_members(ast.unparse(base)) for base in node.bases))
+
+    for package in "coord", "coord.admin", "coord_client":
+        for full_name, value in exported(package).items():
+            name = full_name.rpartition(".")[2]
+            if inspect.isclass(value) or inspect.isfunction(value):
+                assert ast.get_docstring(shown[name])
+                calls = {member.name for member in read_entry(full_name).members if member.kind != "attribute"}
+                assert calls <= described_members(name), name
 
 
 def test_first_page_lists_each_recipe_with_a_call_that_works() -> None:

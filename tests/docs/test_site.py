@@ -87,6 +87,14 @@ def test_names_link_to_the_reference_unless_they_belong_to_another_library(site:
     assert {"Counter", "Lock", "Queue"} & links("guides/from-kazoo-or-redis").keys() == set()
 
 
+def test_reference_shows_each_entry_once_in_full_and_links_its_types(site: Path) -> None:
+    page = (site / "reference/client.html").read_text()
+
+    assert page.count("Make sure that a znode exists") == 1
+    assert "Raises:" in page
+    assert 'href="client.html#coord_client.Stat"' in (site / "reference/admin.html").read_text()
+
+
 def test_search_leads_to_the_page(site: Path, browser: Any) -> None:
     show(browser, site / "index.html")
 

@@ -23,6 +23,7 @@ import click
 
 from coord.cli import main
 from coord.cli.common.exit_codes import ExitCode
+from coord.docs._extensions.api_parts import API_PARTS
 from coord.docs._extensions.public_api import FIXTURES, INTERNAL, PACKAGES, has_public_constructor
 from coord.server.configuration.keys import KEYS
 from coord.server.monitoring.metrics import TOPICS
@@ -30,7 +31,7 @@ from coord_client._profiles.values import KEYS as PROFILE_KEYS
 from coord_protocol.errors import Code
 from coord_protocol.pickling import PicklableError
 from coord_protocol.requests import OpCode
-from tests.docs.reader import ROOT, SITE
+from tests.docs.reader import ROOT
 
 _NOT_CALLED: Final = re.compile(rf"{re.escape(FIXTURES)}\.")
 """Pytest passes the arguments of a fixture."""
@@ -85,10 +86,9 @@ class _Parameters:
 
 def _python_names() -> Iterator[str]:
     """Yield what the packages export and what the reference lists, with the members of classes."""
-    pages = "".join(page.read_text() for page in (SITE / "reference").glob("*.md"))
-    names = {name for name in re.findall(r"^ {3}(coord(?!_protocol)[\w.]*)$", pages, re.MULTILINE) if "._" not in name}
+    names = {name for part in API_PARTS.values() for name in part if not name.startswith("coord_protocol")}
     for package in PACKAGES:
-        names |= {f"{package}.{name}" for name in import_module(package).__all__}
+        names |= {package, *(f"{package}.{name}" for name in import_module(package).__all__)}
     for name in names:
         value = pkgutil.resolve_name(name)
         if ".sync." in name and not name.endswith(".connect"):  # the classes for threads mirror the async classes

@@ -1,5 +1,6 @@
 """The limits of the public Python API. The reference shows this API, and a test keeps it compatible."""
 
+from importlib import import_module
 from typing import Final
 
 from coord_protocol.jute import Record
@@ -32,6 +33,18 @@ CREATED_BY_COORD: Final = {
     *("ClusterHistory", "Partition", "ServerStatus"),
 }
 """Classes whose constructors are left out, like the constructors of exceptions, enums and records."""
+
+
+def exported(package: str) -> dict[str, object]:
+    """Return the objects that a package exports, by their full names."""
+    module = import_module(package)
+    return {f"{package}.{name}": getattr(module, name) for name in module.__all__ if not name.startswith("_")}
+
+
+def errors_of(package: str) -> list[str]:
+    """Return the full names of the exceptions that a package exports."""
+    exports = exported(package).items()
+    return [name for name, value in exports if isinstance(value, type) and issubclass(value, BaseException)]
 
 
 def has_public_constructor(kind: type) -> bool:

@@ -7,13 +7,15 @@ out of date.
 
 import re
 from collections.abc import Callable, Iterable
+from functools import partial
 from pathlib import Path
 from typing import Final
 
+from coord.docs._extensions.api_parts import API_PARTS
 from tests.docs.reader import GENERATED, SITE
-from tests.docs.reference import commands, monitoring, protocol, settings
+from tests.docs.reference import api, commands, monitoring, protocol, settings
 
-PAGES: Final = [SITE / "reference" / f"{name}.md" for name in ("commands", "settings", "metrics", "protocol")]
+PAGES: Final = [page for page in sorted((SITE / "reference").glob("*.md")) if GENERATED.search(page.read_text())]
 
 PARTS: Final[dict[str, Callable[[], Iterable[str]]]] = {
     "overview": commands.overview,
@@ -31,6 +33,7 @@ PARTS: Final[dict[str, Callable[[], Iterable[str]]]] = {
     "constants": protocol.constants,
     "records": protocol.records,
     "status": protocol.status,
+    **{part: partial(api.summaries, names) for part, names in API_PARTS.items()},
 }
 """The function that yields the paragraphs of each part."""
 

@@ -1,12 +1,10 @@
 """Markdown from help texts and docstrings."""
 
-import ast
 import inspect
 import re
 from collections.abc import Iterable, Sequence
-from functools import cache
-from itertools import pairwise
-from pathlib import Path
+
+from coord.docs._extensions.declarations import read_class, read_module
 
 
 def prose(text: str) -> str:
@@ -50,20 +48,9 @@ def table(head: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
     return "\n".join(f"| {' | '.join(line[column] for column in used)} |" for line in lines)
 
 
-@cache
-def _classes(file: str) -> dict[str, ast.ClassDef]:
-    return {node.name: node for node in ast.parse(Path(file).read_text()).body if isinstance(node, ast.ClassDef)}
-
-
 def docstrings(kind: type) -> dict[str, str]:
-    """Return the docstrings of a class's attributes by name, and the class's own docstring under the name "".
-
-    They are read from the source, because Python discards those of attributes, and invents one for a data class.
-    """
-    node = _classes(inspect.getfile(kind))[kind.__name__]
-    found = {"": ast.get_docstring(node) or ""}
-    for pair in pairwise(node.body):
-        match pair:
-            case ast.AnnAssign(ast.Name(name)) | ast.Assign([ast.Name(name)]), ast.Expr(ast.Constant(str(text))):
-                found[name] = text
-    return found
+    """Return the docstrings of a class's attributes by name, and the class's own docstring under the name ""."""
+    attributes = {
+        name: member.doc for name, member in read_class(kind).items() if member.doc and not member.definitions
+    }
+    return {"": read_module(kind.__module__)[kind.__name__].doc, **attributes}
