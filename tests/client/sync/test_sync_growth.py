@@ -2,13 +2,13 @@
 
 import os
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
 
-from coord_client import Set
+from coord_client import Create, Delete, Set
 from coord_client.recipes.replicated._moment import Moment
 from coord_client.sync import Client, Leadership, Partition, _loop, _threads, connect
 from coord_client.sync._portal import Portal
@@ -45,6 +45,34 @@ def test_copy_of_a_replica_takes_few_trips_to_the_loop(client: Client, monkeypat
         replica["0"]
 
 
+@pytest.mark.parametrize(
+    ("read", "expected"),
+    [
+        (lambda replica: replica.get("a"), 1),
+        (lambda replica: replica.get("b"), None),
+        (lambda replica: replica.get(key="b", default=2), 2),
+        (lambda replica: "a" in replica, True),
+        (lambda replica: "b" in replica, False),
+        (len, 1),
+    ],
+    ids=["get", "get missing", "get default", "in", "not in", "len"],
+)
+def test_single_reads_take_few_trips_to_the_loop(
+    client: Client, monkeypatch: pytest.MonkeyPatch, read: Callable[[Any], object], expected: object
+) -> None:
+    calls = []
+    submit = Portal.submit
+    with client.replicated("/records", int) as replica:
+        replica.set("a", 1)
+        monkeypatch.setattr(Portal, "submit", lambda portal, call: calls.append(call) or submit(portal, call))
+
+        assert {read(replica) for _ in range(100)} == {expected}
+        assert 0 < len(calls) < 5
+
+    with pytest.raises(RuntimeError, match="outside of its scope"):
+        read(replica)
+
+
 def test_read_waits_for_the_rest_of_a_transaction(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     is_halfway = threading.Event()
     has_asked_or_read = threading.Event()
@@ -74,8 +102,13 @@ def test_read_waits_for_the_rest_of_a_transaction(client: Client, monkeypatch: p
     assert values == (1, 1)
 
 
-def test_read_never_returns_a_value_that_its_transaction_overwrites(
-    client: Client, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(
+    "writes",
+    [(Set("/records/a", b"1"), Set("/records/a", b"2")), (Delete("/records/a"), Create("/records/a", b"2"))],
+    ids=["value", "absence"],
+)
+def test_read_never_returns_a_state_that_its_transaction_overwrites(
+    client: Client, monkeypatch: pytest.MonkeyPatch, writes: tuple[Any, Any]
 ) -> None:
     """The thread reads the first of two writes, and runs again only when the loop has applied both."""
     is_halfway = threading.Event()
@@ -91,8 +124,9 @@ def test_read_never_returns_a_value_that_its_transaction_overwrites(
     class SlowRecords(dict[str, Any]):
         def get(self, key: str, default: Any = None) -> Any:
             stored = super().get(key, default)
-            has_read.set()
-            get_portal().call(int)  # returns when the loop is free again
+            if not has_read.is_set():
+                has_read.set()
+                get_portal().call(int)  # returns when the loop is free again
             return stored
 
     with client.replicated("/records", int) as replica:
@@ -101,10 +135,10 @@ def test_read_never_returns_a_value_that_its_transaction_overwrites(
         moment.records = SlowRecords(moment.records)
         monkeypatch.setattr(Moment, "apply", apply_and_pause)
         with ThreadPoolExecutor(1) as pool:
-            pool.submit(client.transaction, Set("/records/a", b"1"), Set("/records/a", b"2"))
+            pool.submit(client.transaction, *writes)
             assert is_halfway.wait(WAIT_TIMEOUT)
 
-            assert replica["a"] == 2
+            assert replica.get("a") == 2
 
 
 def test_work_of_a_call_does_not_grow_with_the_locks_around_it(client: Client) -> None:

@@ -28,7 +28,7 @@ from coord_client.recipes._common.recovery import delete_eventually
 from coord_client.recipes.replicated._batch import Update
 from coord_client.recipes.replicated._committer import Committer
 from coord_client.recipes.replicated._draft import Attempt, Draft, RecordView, run_attempt
-from coord_client.recipes.replicated._moment import Snapshot, StoredRecord, decode
+from coord_client.recipes.replicated._moment import FrozenRecords, Snapshot, StoredRecord, decode
 from coord_client.recipes.replicated._record_type import RecordType
 from coord_client.recipes.replicated._registration import Registration
 from coord_protocol.arguments import require_type, wrong_type
@@ -38,14 +38,17 @@ if TYPE_CHECKING:
     from cattrs import Converter
 
 V = TypeVar("V")
+R = TypeVar("R")
 
 READS_PER_TRIP: Final = 32
 """One of so many reads from other threads waits for the event loop. Otherwise dozens of busy readers would keep the GIL
 from the loop, and delay its heartbeats until the locks are lost."""
-R = TypeVar("R")
 
 Keys = set[str]
 """Alias for `set[str]`, because the method `Replicated.set` hides the builtin."""
+
+CallInLoop = Callable[[Callable[[], Any]], Any]
+"""Calls a function in the event loop, and returns its result to the calling thread."""
 
 
 @made_by("client.replicated(path)")
@@ -400,15 +403,16 @@ class Replicated(Generic[V]):
         self._require_usable()
         return self._committer.replica.moment.records
 
-    def _peek(self, key: object) -> StoredRecord | None:
-        """Return a record to any thread, or None if the caller must ask the event loop with `__getitem__`."""
-        if not self._is_open or type(key) is not str:
-            return None
+    def _read_in_thread(self, read: Callable[[dict[str, StoredRecord]], R], call_in_loop: CallInLoop) -> R:
+        """Apply `read` to the records between two transactions. It may run twice, and must not iterate over them."""
         moment = self._committer.replica.moment
-        stored = moment.records.get(key)
-        if moment.is_partly_applied:  # checked after the read, so that later reads show all of the value's transaction
-            return None
-        return stored if moment.records.get(key) is stored else None  # that transaction may have written the key again
+        revision = moment.revision
+        result = read(moment.records)
+        is_consistent = revision is not None and moment.revision is revision
+        if is_consistent and self._is_open and next(self._thread_reads) % READS_PER_TRIP:
+            return result
+        result = call_in_loop(lambda: read(self._records()))
+        return result
 
     def _require_usable(self) -> None:
         """Raise `RuntimeError` in another thread, after the replica was closed, or inside the function of an update."""
@@ -460,10 +464,16 @@ class Replicated(Generic[V]):
                 stream.close()
 
 
-def read_in_thread(replica: Replicated[V], key: str, ask_loop: Callable[[], V]) -> V:
-    """Return `replica[key]` in any thread. If only the event loop can answer, return the result of `ask_loop`."""
-    stored = replica._peek(key) if next(replica._thread_reads) % READS_PER_TRIP else None
-    return ask_loop() if stored is None else decode(replica._type, key, stored)
+def snapshot_key_in_thread(replica: Replicated[V], key: str, call_in_loop: CallInLoop) -> Snapshot[V]:
+    """Return a snapshot that has only the record for `key`, if it exists. Any thread may call this."""
+    require_type("key", key, str)
+    stored = replica._read_in_thread(lambda records: records.get(key), call_in_loop)
+    return Snapshot(replica._type, FrozenRecords({} if stored is None else {key: stored}))
+
+
+def count_in_thread(replica: Replicated[Any], call_in_loop: CallInLoop) -> int:
+    """Return `len(replica)`. Any thread may call this."""
+    return replica._read_in_thread(len, call_in_loop)
 
 
 @scope_function

@@ -48,8 +48,8 @@ class Moment:
         """Session ids of ephemeral records. A load finds them only for the keys that this replica has registered."""
         self.pzxid = 0
         """`Stat.pzxid` of the znode; 0 if the znode does not exist."""
-        self.is_partly_applied = False
-        """Whether the records show only a part of a transaction. Only another thread can observe that."""
+        self.revision: object | None = object()
+        """A new object after each transaction; None while the records show only a part of one, as threads can see."""
         self._has_warned = False
         self._frozen: weakref.ref[FrozenRecords] | None = None
 

@@ -279,10 +279,10 @@ class MappingReplica:
 def _apply_to(moment: Moment, changes: list[ChangeRecord]) -> set[str]:
     """Apply the changes of one transaction, and return the keys of the changed records."""
     keys = set()
-    moment.is_partly_applied = True
+    moment.revision = None
     for change in changes:
         key = moment.apply(change)
         if key is not None:
             keys.add(key)
-    moment.is_partly_applied = False
+    moment.revision = object()
     return keys
