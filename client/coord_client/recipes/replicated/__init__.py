@@ -46,4 +46,5 @@ recipe needs coord's servers.
     _backlog          decides which updates run, wait or end
     _committer        the task that sends the commits
     _registration     keeps the znode of a registered record
+    _registrations    the index of the open registrations
 """

@@ -7,7 +7,7 @@ from contextlib import suppress
 from contextvars import Context, copy_context
 from functools import partial
 from itertools import count
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast, overload
 
 import anyio
 
@@ -275,10 +275,9 @@ class Replicated(Generic[V]):
 
         run_function = partial(self._run, copy_context(), function)
         relied_on = self._client.session.lifetime.relied_on
-        registrations = self._committer.registered.copy()
         checks = build_fence_checks(fence)
-        update = Update(run_function, checks, current_blocks(), relied_on, registrations, new_event())
-        with within(timeout) as scope:
+        with self._committer.registrations.collecting_ended_keys() as ended_keys, within(timeout) as scope:
+            update = Update(run_function, checks, current_blocks(), relied_on, ended_keys, new_event())
             with suppress(ClusterReset):  # the function has not run yet
                 await self._client.session.wait_connected()
             await self._committer.submit(update)
@@ -365,13 +364,13 @@ class Replicated(Generic[V]):
         self._require_usable()
         if is_in_cancelled_block():
             await anyio.lowlevel.checkpoint()
-        registered = self._committer.registered
-        if key in registered:
+        registrations = self._committer.registrations
+        if key in registrations.by_key:
             raise ValueError(f"{self.path}: this replica has registered {key!r} already; change the record with `set`")
 
         data = self._type.mark(value, self._type.encode(key, value))
         registration = Registration(self._client, self.path, key, data, build_fence_checks(fence))
-        registered[key] = registration
+        registrations.add(key, registration, self._committer.replica.moment)
         try:
             with self._client.session.lifetime.pinned():
                 await registration.begin()
@@ -381,8 +380,7 @@ class Replicated(Generic[V]):
             async with running(self._client, partial(repeat_until_closed, keep)):
                 yield
         finally:
-            del registered[key]
-            registration.has_ended = True
+            registrations.remove(key)
             await delete_eventually(self._client, registration.end)
         await self._wait_for_deletion(key, registration)
 
@@ -411,8 +409,7 @@ class Replicated(Generic[V]):
         is_consistent = revision is not None and moment.revision is revision
         if is_consistent and self._is_open and next(self._thread_reads) % READS_PER_TRIP:
             return result
-        result = call_in_loop(lambda: read(self._records()))
-        return result
+        return cast("R", call_in_loop(lambda: read(self._records())))
 
     def _require_usable(self) -> None:
         """Raise `RuntimeError` in another thread, after the replica was closed, or inside the function of an update."""
@@ -434,7 +431,7 @@ class Replicated(Generic[V]):
             self._is_in_function = False
 
         # A registration learns its value from commits, so it needs one even if the record already has that value.
-        registered = self._committer.registered
+        registered = self._committer.registrations.by_key
         for key, data in attempt.unchanged.items():
             if key in registered and data not in (None, registered[key].data):
                 attempt.writes[key] = data

@@ -41,8 +41,6 @@ class Registration:
         """This client's latest session that owned the znode. A lagging server may still show it after it expired."""
         self.is_expected = False
         """Whether the record exists, or `keep` is about to create it again. False after a refusal to do that."""
-        self.has_ended = False
-        """Whether the block of `register` has ended."""
         self._waiting = anyio.CancelScope()
         """Scope of the latest wait of `keep`."""
 

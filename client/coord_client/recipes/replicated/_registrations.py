@@ -1,0 +1,62 @@
+"""The open registrations of one replica, indexed so that an update or a change does not visit all of them. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from itertools import count
+
+from coord_client.recipes.replicated._moment import Moment
+from coord_client.recipes.replicated._registration import Registration
+
+
+class Registrations:
+    """The blocks of `Replicated.register` that have not ended."""
+
+    def __init__(self) -> None:
+        self.by_key: dict[str, Registration] = {}
+        self._absent: set[str] = set()
+        """The registered keys for which the replica shows no record."""
+        self._clock = count()
+        """Orders the calls to `add` and `collecting_ended_keys`."""
+        self._added_at: dict[str, int] = {}
+        self._collectors: dict[int, set[str]] = {}
+        """The sets of `collecting_ended_keys`, by the `_clock` of their calls."""
+
+    def add(self, key: str, registration: Registration, moment: Moment) -> None:
+        self.by_key[key] = registration
+        self._added_at[key] = next(self._clock)
+        if key not in moment.records:
+            self._absent.add(key)
+
+    def remove(self, key: str) -> None:
+        del self.by_key[key]
+        self._absent.discard(key)
+        added_at = self._added_at.pop(key)
+        for called_at, ended_keys in self._collectors.items():
+            if added_at < called_at:
+                ended_keys.add(key)
+
+    @contextmanager
+    def collecting_ended_keys(self) -> Iterator[set[str]]:
+        """Yield a set that receives the key of each registration that is open now, when that registration ends."""
+        called_at = next(self._clock)
+        self._collectors[called_at] = set()
+        try:
+            yield self._collectors[called_at]
+        finally:
+            del self._collectors[called_at]
+
+    def on_changed(self, keys: Iterable[str], moment: Moment) -> None:
+        """Follow a change of these records, which `moment` shows."""
+        for key in keys:
+            if key in self.by_key:
+                self.by_key[key].on_seen(moment.data_of(key))
+                if key in moment.records:
+                    self._absent.discard(key)
+                else:
+                    self._absent.add(key)
+
+    def find_awaited(self) -> list[Registration]:
+        """Return the registrations whose records are absent, but are about to come back."""
+        return [self.by_key[key] for key in sorted(self._absent) if self.by_key[key].is_expected]
