@@ -6,12 +6,13 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
+import anyio
 import pytest
 
-from coord_client import Create, Delete, Set
+from coord_client import Create, Delete, LockLost, Set
 from coord_client.recipes.replicated._moment import Moment
 from coord_client.sync import Client, Leadership, Partition, _loop, _threads, connect
-from coord_client.sync._portal import Portal
+from coord_client.sync._portal import Call, Portal
 from coord_client.sync._process import get_portal
 from coord_protocol.extensions import ChangeRecord
 from tests.line_count import lines_of
@@ -149,6 +150,24 @@ def test_work_of_a_call_does_not_grow_with_the_locks_around_it(client: Client) -
             lines[size] = min(lines_of(client.sync) for _ in range(3))  # a ping may come in between
 
     assert lines[100] < lines[10] + 45
+
+
+def test_loss_of_many_locks_checks_a_waiting_call_once(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    portal = get_portal()
+    checks = []
+    check = Call.cancel_if_block_ended
+
+    async def lose_all_and_wait() -> None:
+        monkeypatch.setattr(Call, "cancel_if_block_ended", lambda call: checks.append(call) or check(call))
+        for grant in portal.blocks:
+            grant.lose("a test")
+        await anyio.sleep(WAIT_TIMEOUT)
+        pytest.fail("the call was not cancelled")
+
+    with pytest.raises(LockLost), client.lock_all(*(f"/locks/{number}" for number in range(20))):
+        portal.call(lose_all_and_wait)
+
+    assert checks.count(checks[0]) == 1
 
 
 def test_loop_runs_between_the_starts_of_threads(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
