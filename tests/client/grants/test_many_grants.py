@@ -11,8 +11,8 @@ from typing import Any
 import anyio
 import pytest
 
-from coord_client import Client, LockLost
-from coord_client._grants.blocks import current_blocks, enter_block, leave_block
+from coord_client import Client, LockLost, WaitTimeout
+from coord_client._grants.blocks import current_blocks, enter_blocks, leave_blocks
 from coord_client._grants.grant import GrantState
 from tests.client.backends import block, on_asyncio, on_both_backends
 from tests.client.inline_server import InlineServer
@@ -90,6 +90,27 @@ async def count_further_permit(client: Client, size: int) -> int:
     return next(lines)
 
 
+async def count_wait_of_dispatcher(client: Client, size: int) -> int:
+    semaphore = client.lock("/permits", permits=size)
+    for _ in range(size):
+        await semaphore.acquire()
+    await anyio.sleep(0.1)
+    with counting_client_lines() as lines, pytest.raises(WaitTimeout):
+        await semaphore.acquire(timeout=0)
+    return next(lines)
+
+
+async def count_registration(client: Client, size: int) -> int:
+    async with client.replicated("/members", int) as members, AsyncExitStack() as stack:
+        for number in range(size):
+            await stack.enter_async_context(members.register(str(number), number))
+        await anyio.sleep(0.1)
+        with counting_client_lines() as lines:
+            async with members.register("last", 0):
+                await members.set("last", 1)
+    return next(lines)
+
+
 async def count_release_in_shutdown(client: Client, size: int) -> int:
     locks = [client.lock(f"/locks/{number}") for number in range(size)]
     for lock in locks:
@@ -102,7 +123,16 @@ async def count_release_in_shutdown(client: Client, size: int) -> int:
 
 
 @pytest.mark.parametrize(
-    "operation", [count_write, count_block_exit, count_release, count_further_permit, count_release_in_shutdown]
+    "operation",
+    [
+        count_write,
+        count_block_exit,
+        count_release,
+        count_further_permit,
+        count_wait_of_dispatcher,
+        count_registration,
+        count_release_in_shutdown,
+    ],
 )
 @on_asyncio
 async def test_work_does_not_grow_with_the_grants(operation: Callable[[Client, int], Awaitable[int]]) -> None:
@@ -112,6 +142,19 @@ async def test_work_does_not_grow_with_the_grants(operation: Callable[[Client, i
             lines[size] = await operation(client, size)
 
     assert lines[MANY] < lines[FEW] + (MANY - FEW) / 2
+
+
+@on_asyncio
+async def test_work_of_lock_all_for_each_lock_does_not_grow() -> None:
+    lines_per_lock = {}
+    for size in FEW, MANY:
+        async with client_of(InlineServer(), timeout=600) as client:
+            with counting_client_lines() as lines:
+                async with client.lock_all(*map("/locks/{}".format, range(size))):
+                    pass
+        lines_per_lock[size] = next(lines) / size
+
+    assert lines_per_lock[MANY] < lines_per_lock[FEW]
 
 
 @pytest.mark.parametrize("cause", ["deletion", "pause", "max_hold"])
@@ -150,7 +193,7 @@ async def test_write_is_refused_after_the_loss_of_one_of_many_locks(cause: str) 
         lambda grant: grant.stop(),
         lambda grant: grant.extend(grant.now()),
         lambda grant: grant.life.limit_hold(grant.now(), grant.now()),
-        lambda grant: leave_block(grant, "entry"),
+        lambda grant: leave_blocks([grant], "entry"),
         lambda _: block(11),
     ],
     ids=["loss", "release", "abort", "stop", "earlier deadline", "max_hold", "exit", "time"],
@@ -159,8 +202,7 @@ async def test_write_is_refused_after_the_loss_of_one_of_many_locks(cause: str) 
 async def test_blocks_notice_each_disturbance(disturb: Callable[[GrantState], None]) -> None:
     now = anyio.current_time()
     grants = [GrantState("a grant", deadline=now + seconds, margin=0, grace_period=None) for seconds in (60, 10, 60)]
-    for grant in grants:
-        enter_block(grant, "entry")
+    enter_blocks(grants, "entry")
     blocks = current_blocks()
     assert blocks.are_undisturbed()
 

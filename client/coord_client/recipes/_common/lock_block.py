@@ -8,7 +8,7 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontext
 from inspect import CO_ASYNC_GENERATOR
 from typing import TYPE_CHECKING
 
-from coord_client._grants.blocks import grant_block, raise_if_cancelled
+from coord_client._grants.blocks import cancel_on_end, inside_blocks, raise_if_cancelled
 from coord_client._grants.messages import build_release_error
 from coord_client._runtime.event_loop import current_task
 from coord_client.recipes._common.recovery import delete_together
@@ -36,8 +36,9 @@ async def _hold(locks: tuple[Held, ...]) -> AsyncIterator[None]:
     try:
         # All blocks end before the first release, so that a loss during that round trip cancels nothing.
         async with AsyncExitStack() as blocks:
+            blocks.enter_context(inside_blocks([held._grant for held in locks]))
             for held in locks:
-                await blocks.enter_async_context(grant_block(held._grant))
+                await blocks.enter_async_context(cancel_on_end(held._grant))
             yield
             has_reached_end = True
 
