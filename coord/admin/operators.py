@@ -27,8 +27,8 @@ from coord_client import Client
 from coord_client._runtime.platform import connect_unix
 from coord_client._session.chroot import Chroot
 from coord_client._session.client_tasks import client_tasks, wait_for_first_connection
+from coord_client._session.connecting.host_provider import HostProvider
 from coord_client._session.dialing import ByteStream
-from coord_client._session.host_provider import HostProvider
 from coord_client._session.options import SessionOptions
 from coord_client._session.session import Session
 from coord_protocol.address import Address

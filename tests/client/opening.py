@@ -5,7 +5,7 @@ from typing import Any, cast
 
 from coord_client import Client, sync
 from coord_client._connecting import open_client
-from coord_client._session.host_provider import HostProvider
+from coord_client._session.connecting.host_provider import HostProvider
 from coord_client.sync._facade import ClientFacade
 from coord_client.sync._process import get_portal
 from coord_protocol.address import Address

@@ -1,4 +1,4 @@
-"""The docstring of each package of the core has an index, with a row for each of its modules and folders."""
+"""The docstring of each package in `ROOTS` has an index, with a row for each of its modules and folders."""
 
 import re
 from importlib import import_module
@@ -6,9 +6,11 @@ from pkgutil import iter_modules, walk_packages
 
 import pytest
 
-import coord.core
+ROOTS = ["coord.core", "coord_client._session"]
 
-PACKAGES = ["coord.core", *(each.name for each in walk_packages(coord.core.__path__, "coord.core.") if each.ispkg)]
+PACKAGES = ROOTS + [
+    module.name for root in ROOTS for module in walk_packages(import_module(root).__path__, f"{root}.") if module.ispkg
+]
 
 ROW = re.compile(r"^ *(\w+)/?  +\S", re.MULTILINE)
 """A name, and its description after at least two spaces."""

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from coord_client._session.sasl import check_login
+from coord_client._session.connecting.sasl import check_login
 from coord_protocol.address import parse_hosts
 from coord_protocol.records import ACL
 from coord_protocol.requests import SASL_SCHEMES

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord_client._session.host_provider import FIRST_PAUSE, MAX_PAUSE, SETTLED_AFTER, HostProvider
+from coord_client._session.connecting.host_provider import FIRST_PAUSE, MAX_PAUSE, SETTLED_AFTER, HostProvider
 from coord_protocol.address import Address, parse_hosts
 
 

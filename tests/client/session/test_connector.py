@@ -11,7 +11,7 @@ import pytest
 
 from coord_client import Client
 from coord_client._connecting import open_client
-from coord_client._session.connector import MAX_ATTEMPT
+from coord_client._session.connecting.connector import MAX_ATTEMPT
 from coord_protocol.address import Address
 from tests.client.backends import on_asyncio, on_both_backends
 from tests.client.inline_server import DelayedLink, InlineServer

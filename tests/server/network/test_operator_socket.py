@@ -16,7 +16,7 @@ from coord.platform.sockets import can_identify_peers
 from coord.server.network.operator_socket import may_operate, open_operator_socket
 from coord_client import connect, sync
 from coord_client._connecting import open_client
-from coord_client._session.host_provider import HostProvider
+from coord_client._session.connecting.host_provider import HostProvider
 from coord_protocol.address import parse_hosts
 from coord_protocol.errors import NotOperator
 from tests.operating import operate

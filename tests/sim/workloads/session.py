@@ -19,6 +19,7 @@ from coord.testing.sim.hosts import Host, client_address_of
 from coord.testing.sim.profile import LEASE_DRIFT
 from coord.testing.sim.violation import Violation
 from coord_client._session.chroot import Chroot
+from coord_client._session.connecting.host_provider import HostProvider
 from coord_client._session.connection import (
     Connected,
     Connection,
@@ -28,7 +29,6 @@ from coord_client._session.connection import (
     Pong,
     ServerFault,
 )
-from coord_client._session.host_provider import HostProvider
 from coord_client._session.options import SessionOptions
 from coord_client._session.request import ANSWER_OFFSET, Request, RequestState
 from coord_client._session.session import Session

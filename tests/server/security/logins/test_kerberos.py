@@ -18,7 +18,7 @@ from coord.server.configuration.settings import ConfigError, KerberosSettings
 from coord.server.security.kerberos import check_keytab
 from coord.testing.local.ports import free_ports
 from coord_client import AuthFailed, Client, connect
-from coord_client._session import sasl
+from coord_client._session.connecting import sasl
 from tests.compatibility.foreign.clients import ZKCLI
 from tests.docs.reader import blocks, in_background, run_script, shell_environment
 from tests.e2e.clusters import TEST_TIMEOUT

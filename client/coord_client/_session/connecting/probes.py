@@ -6,8 +6,8 @@ from typing import Final
 
 import anyio
 
+from coord_client._session.connecting.connector import Endpoint
 from coord_client._session.connection import NO_PASSWORD, NO_SESSION, Connected, Connection, Hello
-from coord_client._session.connector import Endpoint
 from coord_client._session.dialing import STREAM_ERRORS, ByteStream, close_now, start_tls
 from coord_client._session.lineage import NO_CLUSTER
 from coord_client._session.options import SessionOptions

@@ -21,10 +21,10 @@ import anyio
 import anyio.lowlevel
 
 from coord_client._runtime.logs import log
+from coord_client._session.connecting.host_provider import FIRST_PAUSE, HostProvider
+from coord_client._session.connecting.sasl import awaits_ticket
 from coord_client._session.dialing import STREAM_ERRORS, ByteStream, close_now, dial_tcp, start_tls
-from coord_client._session.host_provider import FIRST_PAUSE, HostProvider
 from coord_client._session.options import SessionOptions
-from coord_client._session.sasl import awaits_ticket
 from coord_client._session.transport import OnAnswer, Transport
 from coord_protocol.address import Address
 from coord_protocol.dns import POLL, LookupResult, Name, describe, look_up

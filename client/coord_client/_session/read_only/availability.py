@@ -17,10 +17,10 @@ from typing import Final
 
 import anyio
 
-from coord_client._session.abandoned import close_abandoned
-from coord_client._session.connector import Endpoint
-from coord_client._session.probes import has_quorum, probe
-from coord_client._session.quorum_search import BALANCER_SAMPLES, MIN_CLUSTER_SIZE
+from coord_client._session.connecting.connector import Endpoint
+from coord_client._session.connecting.probes import has_quorum, probe
+from coord_client._session.connecting.quorum_search import BALANCER_SAMPLES, MIN_CLUSTER_SIZE
+from coord_client._session.read_only.abandoned import close_abandoned
 from coord_client._session.request import RequestState
 from coord_client._session.session import Session
 from coord_client._session.transport import Transport

@@ -21,13 +21,13 @@ import anyio
 from coord_client._grants.grant import GrantState
 from coord_client._grants.registry import Grants
 from coord_client._runtime.logs import log
+from coord_client._session.connecting.host_provider import HostProvider
+from coord_client._session.connecting.sasl import encode_credentials, log_in
 from coord_client._session.connection import NO_SESSION, Connected, ConnectionPhase, Expired, Hello
-from coord_client._session.host_provider import HostProvider
 from coord_client._session.lifetime import SessionLifetime
 from coord_client._session.lineage import NO_CLUSTER, Lineage
 from coord_client._session.options import SessionOptions, describe_cut
 from coord_client._session.request import ANSWER_OFFSET, Request, RequestState
-from coord_client._session.sasl import encode_credentials, log_in
 from coord_client._session.transport import OnAnswer, Transport
 from coord_client.renewal import Identities, Renewable, read_renewed
 from coord_protocol.errors import (

@@ -7,13 +7,13 @@ from typing import Final, Protocol
 
 import anyio
 
+from coord_client._session.connecting.connector import Connector, Endpoint
+from coord_client._session.connecting.handshake import Handshake
+from coord_client._session.connecting.probes import has_quorum, probe
 from coord_client._session.connection import NO_PASSWORD, NO_SESSION, Connected
-from coord_client._session.connector import Connector, Endpoint
 from coord_client._session.dialing import close_now
-from coord_client._session.handshake import Handshake
 from coord_client._session.lineage import Lineage
 from coord_client._session.options import SessionOptions
-from coord_client._session.probes import has_quorum, probe
 from coord_client._session.transport import Transport
 
 QUORUM_CHECK: Final = 1.0  # seconds for which silent servers can delay the use of a read-only server

@@ -12,11 +12,11 @@ from typing import Final
 import anyio
 
 from coord_client._runtime.logs import log
+from coord_client._session.connecting.connector import MAX_ATTEMPT, Endpoint
+from coord_client._session.connecting.handshake import AbandonedSession
+from coord_client._session.connecting.probes import CONNECTION_ERRORS, open_stream
 from coord_client._session.connection import Connected, Connection, ConnectionPhase, Hello
-from coord_client._session.connector import MAX_ATTEMPT, Endpoint
-from coord_client._session.handshake import AbandonedSession
 from coord_client._session.lineage import NO_CLUSTER
-from coord_client._session.probes import CONNECTION_ERRORS, open_stream
 from coord_client._session.request import ANSWER_OFFSET, Request, RequestState
 from coord_client._session.session import Session
 from coord_client._session.transport import Transport
