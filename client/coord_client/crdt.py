@@ -40,7 +40,7 @@ from coord_protocol.errors import (
     ConnectionLost,
     NoNode,
 )
-from coord_protocol.extensions import CrdtRequest, CrdtResponse
+from coord_protocol.extensions.consistency import CrdtRequest, CrdtResponse
 from coord_protocol.paths import join, parent_of, validate_path
 from coord_protocol.policies import DataType
 from coord_protocol.records import ACL

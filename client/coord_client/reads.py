@@ -28,7 +28,8 @@ from coord_client._znode import Znode
 from coord_protocol.address import Address
 from coord_protocol.arguments import require_optional_seconds
 from coord_protocol.errors import NoNode, NotLeader, ProtocolError
-from coord_protocol.extensions import ConsistencyCheck, Freshness, FreshnessRequest, StatusResponse
+from coord_protocol.extensions.consistency import ConsistencyCheck, Freshness, FreshnessRequest
+from coord_protocol.extensions.status import StatusResponse
 from coord_protocol.records import Stat
 from coord_protocol.requests import (
     ExistsRequest,

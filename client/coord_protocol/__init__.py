@@ -17,7 +17,7 @@ records     Stat, ACL, watch events
 acls        how a znode inherits an ACL, and whether one ACL is within another
 requests    all opcodes, and ZooKeeper's records
 multi       the encoding of transactions
-extensions  opcodes from 1000 on: status, leases, named sessions, operator requests
+extensions/ opcodes from 1000 on: status, leases, named sessions, operator requests
 leases      the requests that hold a lock for a fixed time
 locks       the rule that decides who holds a lock, and the requests for locks
 queues      the znodes of a queue, and the requests for queues

@@ -16,7 +16,7 @@ from struct import Struct
 from typing import Final
 
 from coord_protocol.errors import Code, MarshallingError
-from coord_protocol.extensions import (
+from coord_protocol.extensions.znodes import (
     AddRequest,
     AddResponse,
     AddWithTTLRequest,

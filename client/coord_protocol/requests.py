@@ -1,6 +1,6 @@
 """All requests of ZooKeeper 3.9 and their answers: opcodes and records.
 
-multi (14) and multiRead (22) have their own encoding, in `multi.py`; opcodes from 1000 on are in `extensions.py`.
+multi (14) and multiRead (22) have their own encoding, in `multi.py`; opcodes from 1000 on are in `extensions/`.
 """
 
 from enum import IntEnum

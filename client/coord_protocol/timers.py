@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from coord_protocol.extensions import HistoryPage
+from coord_protocol.extensions.history import HistoryPage
 from coord_protocol.jute import Record, boolean, buffer, int32, int64, pathname
 from coord_protocol.records import AclsField, StatField
 

@@ -39,7 +39,8 @@ from coord.admin.history.results import Gap, History, Moment, PastChange, PastZn
 from coord.admin.recognition import RecipeKind
 from coord.core.proofs import LogHead
 from coord_protocol.errors import ChangeRefused, NotLeader, NotOperator, ProofUnavailable
-from coord_protocol.extensions import Actor, DeletionReason, JoiningMember, SnapshotResponse
+from coord_protocol.extensions.history import Actor, DeletionReason
+from coord_protocol.extensions.operators import JoiningMember, SnapshotResponse
 from coord_protocol.policies import DataType, Policy, SubtreeConsistency
 
 if TYPE_CHECKING:

@@ -16,10 +16,10 @@ from coord.core.proofs import LogHead
 from coord_client import Client
 from coord_client._operations.policies import get_policy
 from coord_protocol.arguments import require_type
-from coord_protocol.extensions import (
+from coord_protocol.extensions.history import EraseHistoryRequest
+from coord_protocol.extensions.operators import (
     ChangeMembersRequest,
     EndLeaseRequest,
-    EraseHistoryRequest,
     JoiningMember,
     SnapshotRequest,
     SnapshotResponse,

@@ -4,7 +4,7 @@ from coord_client import Client
 from coord_client._operations.pages import read_children
 from coord_client._operations.policies import read_policies_above, read_policy
 from coord_protocol.errors import NoAuth, NotReadOnly
-from coord_protocol.extensions import HIDDEN_MZXID
+from coord_protocol.extensions.children import HIDDEN_MZXID
 from coord_protocol.paths import is_within
 
 

@@ -13,7 +13,7 @@ from coord.admin.requests import call_extension
 from coord.core.proofs import HASH_BYTES, LogHead, is_extension
 from coord_client import Client
 from coord_protocol.errors import ClusterReset, ProtocolError
-from coord_protocol.extensions import LogProof, ProveRequest
+from coord_protocol.extensions.operators import LogProof, ProveRequest
 from coord_protocol.requests import OpCode
 
 

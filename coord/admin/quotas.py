@@ -6,7 +6,7 @@ from coord.admin.requests import call_extension
 from coord.core.state.znodes.quotas import Quota, QuotaUse
 from coord.core.state.znodes.sizes import Size
 from coord_client import Client
-from coord_protocol.extensions import ReadQuotasRequest, ReadQuotasResponse
+from coord_protocol.extensions.quotas import ReadQuotasRequest, ReadQuotasResponse
 from coord_protocol.requests import OpCode
 
 

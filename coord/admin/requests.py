@@ -11,7 +11,7 @@ from coord_client._operations.ttls import get_ttl
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
 from coord_protocol.errors import Code, NoNode, error_for
-from coord_protocol.extensions import quota_error
+from coord_protocol.extensions.failures import quota_error
 from coord_protocol.multi import Operation, decode_multi_response, encode_multi_request, failure_size, find_failure
 from coord_protocol.requests import Create2Response, CreateResponse, OpCode, SetDataRequest
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from coord.admin.requests import call_extension
 from coord_client._session.session import Session
-from coord_protocol.extensions import StatusResponse
+from coord_protocol.extensions.status import StatusResponse
 from coord_protocol.requests import OpCode
 
 if TYPE_CHECKING:

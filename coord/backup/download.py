@@ -13,7 +13,12 @@ from coord.admin.requests import call_extension
 from coord.backup.backup_file import Backup, UnfinishedBackup
 from coord_client import Client
 from coord_protocol.errors import ConnectionLost
-from coord_protocol.extensions import ReadSnapshotRequest, ReadSnapshotResponse, SnapshotRequest, SnapshotResponse
+from coord_protocol.extensions.operators import (
+    ReadSnapshotRequest,
+    ReadSnapshotResponse,
+    SnapshotRequest,
+    SnapshotResponse,
+)
 from coord_protocol.requests import OpCode
 
 CHUNK_BYTES = 256 * 1024  # bytes of a snapshot per request; servers send no more at a time

@@ -17,10 +17,12 @@ import click
 from anyio.from_thread import start_blocking_portal
 
 from coord.cli import COMMANDS, SECTIONS, LazyGroup
-from coord.cli.common.cluster import ClusterOptions, SharedSession, cluster_options
+from coord.cli.common.cluster import ClusterOptions
+from coord.cli.common.cluster_options import cluster_options
 from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
 from coord.cli.common.lines import read_line
 from coord.cli.common.words import split_words
+from coord.cli.common.work import SharedSession
 from coord.cli.completion import answer
 from coord.platform import optional_module
 from coord.platform.unix_tool import checking_for_signals, is_ending

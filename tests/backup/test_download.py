@@ -8,7 +8,7 @@ import pytest
 from coord.backup.backup_file import UnfinishedBackup
 from coord.backup.download import ATTEMPTS, back_up
 from coord_protocol.errors import Code, ConnectionLost
-from coord_protocol.extensions import ReadSnapshotRequest, ReadSnapshotResponse
+from coord_protocol.extensions.operators import ReadSnapshotRequest, ReadSnapshotResponse
 from coord_protocol.jute import Record
 from coord_protocol.requests import OpCode
 from tests.backup.building import OldCluster

@@ -25,7 +25,8 @@ from coord.admin.four_letter_words import ask, monitor
 from coord_client import CoordError
 from coord_client.sync import connect
 from coord_protocol.address import Address
-from coord_protocol.extensions import EXTENSIONS_VERSION, LeaseListRequest
+from coord_protocol.extensions import EXTENSIONS_VERSION
+from coord_protocol.extensions.status import LeaseListRequest
 from coord_protocol.frames import MAX_FRAME_BYTES, REPLY_HEADER, REQUEST_HEADER, frame
 from coord_protocol.jute import Record
 from coord_protocol.multi import encode_multi_request

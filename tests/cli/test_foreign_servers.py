@@ -16,7 +16,7 @@ from coord.cli.common.survey import ask_cluster
 from coord_client import connect
 from coord_protocol.address import Address
 from coord_protocol.errors import Code, NotLeader, NotOperator
-from coord_protocol.extensions import ExtensionFailure
+from coord_protocol.extensions.failures import ExtensionFailure
 from coord_protocol.frames import REPLY_HEADER, FrameSplitter, frame
 
 PASSWORD = b"the password"

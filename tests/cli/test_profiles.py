@@ -8,7 +8,8 @@ import trustme
 from click.testing import CliRunner, Result
 
 from coord.cli import COMMANDS, main
-from coord.cli.common.cluster import WHOLE_CLUSTER_COMMANDS, ClusterOptions, connection_options
+from coord.cli.common.cluster import ClusterOptions
+from coord.cli.common.cluster_options import WHOLE_CLUSTER_COMMANDS, connection_options
 from coord_client._profiles.values import format_acl
 from tests.docs.reader import examples_in
 

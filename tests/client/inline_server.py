@@ -29,7 +29,8 @@ from coord.core.state.znodes.watches import MAX_WATCH_BYTES
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.address import Address
 from coord_protocol.errors import Code
-from coord_protocol.extensions import EXTENSIONS_VERSION, EndLeaseRequest
+from coord_protocol.extensions import EXTENSIONS_VERSION
+from coord_protocol.extensions.operators import EndLeaseRequest
 from coord_protocol.frames import NOTIFICATION_XID, REPLY_HEADER, REQUEST_HEADER, FrameSplitter, frame
 from coord_protocol.jute import Record
 from coord_protocol.numbering import FIRST_NUMBERED_XID, NUMBERED_WRITES, split_numbered

@@ -15,7 +15,7 @@ from coord_protocol.errors import (
     NotOperator,
     SessionExpired,
 )
-from coord_protocol.extensions import StatusResponse
+from coord_protocol.extensions.status import StatusResponse
 from coord_protocol.requests import OpCode
 from tests import statuses
 from tests.client.backends import on_both_backends

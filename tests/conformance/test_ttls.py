@@ -2,7 +2,7 @@
 
 from coord.core.state.znodes.acl import OPEN
 from coord_protocol.errors import Code
-from coord_protocol.extensions import PutTTLRequest
+from coord_protocol.extensions.znodes import PutTTLRequest
 from coord_protocol.requests import OpCode
 from tests.conformance.conditions import set_quota, set_room
 from tests.conformance.exemptions import Exemption

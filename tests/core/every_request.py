@@ -5,15 +5,11 @@ from itertools import product
 from typing import Any, get_args, get_origin
 
 from coord.core.state.znodes.acl import OPEN
-from coord_protocol.extensions import (
-    HistoryScope,
-    LeaseInfoRequest,
-    LeaseListRequest,
-    OptionalDataType,
-    ReadChildrenRequest,
-    ReadHistoryRequest,
-    ReadQuotasRequest,
-)
+from coord_protocol.extensions.children import ReadChildrenRequest
+from coord_protocol.extensions.consistency import OptionalDataType
+from coord_protocol.extensions.history import HistoryScope, ReadHistoryRequest
+from coord_protocol.extensions.quotas import ReadQuotasRequest
+from coord_protocol.extensions.status import LeaseInfoRequest, LeaseListRequest
 from coord_protocol.jute import Counted, Fixed, Record
 from coord_protocol.leases import (
     AcquireLeaseRequest,

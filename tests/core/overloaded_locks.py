@@ -2,7 +2,8 @@
 
 from coord.core.state.znodes.acl import OPEN
 from coord.core.status import decode_status
-from coord_protocol.extensions import EXTENSIONS_VERSION, StatusRequest, StatusResponse
+from coord_protocol.extensions import EXTENSIONS_VERSION
+from coord_protocol.extensions.status import StatusRequest, StatusResponse
 from coord_protocol.locks import ContendRequest
 from coord_protocol.requests import OpCode
 from tests.core.world import Client, World

@@ -1,7 +1,8 @@
 """Requests of a client with extensions, for a `World`: numbered writes, recalls, claims and leases."""
 
 from coord.core.state.znodes.acl import OPEN
-from coord_protocol.extensions import EXTENSIONS_VERSION, EnsurePathRequest
+from coord_protocol.extensions import EXTENSIONS_VERSION
+from coord_protocol.extensions.znodes import EnsurePathRequest
 from coord_protocol.jute import Record
 from coord_protocol.leases import (
     ANY_TOKEN,

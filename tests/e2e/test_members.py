@@ -13,7 +13,7 @@ from coord.testing.local.cluster import LocalCluster, running
 from coord.testing.local.ports import LOOPBACK, free_ports
 from coord_client import Client, connect
 from coord_protocol.errors import OperationTimeout
-from coord_protocol.extensions import JoiningMember
+from coord_protocol.extensions.operators import JoiningMember
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.platform.processes import cpu_of
 from tests.waiting import until

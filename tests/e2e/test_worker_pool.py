@@ -23,7 +23,7 @@ from coord.cli.demo.worker_pool import (
 )
 from coord.testing.local.cluster import running
 from coord_client import Client, connect
-from coord_protocol.extensions import DeletionReason
+from coord_protocol.extensions.history import DeletionReason
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.waiting import until
 

@@ -3,32 +3,28 @@
 from collections.abc import Iterable
 from typing import Final
 
-from coord_protocol.extensions import (
+from coord_protocol.extensions.children import ChildrenPageRequest, ReadChildrenRequest
+from coord_protocol.extensions.consistency import CrdtRequest, FreshnessRequest
+from coord_protocol.extensions.history import EraseHistoryRequest, ReadChangesRequest, ReadHistoryRequest
+from coord_protocol.extensions.operators import (
+    ChangeMembersRequest,
+    EndLeaseRequest,
+    ProveRequest,
+    ReadSnapshotRequest,
+    SnapshotRequest,
+    TransferLeadershipRequest,
+)
+from coord_protocol.extensions.quotas import ReadQuotasRequest
+from coord_protocol.extensions.status import LeaseInfoRequest, LeaseListRequest, StatusRequest
+from coord_protocol.extensions.znodes import (
     AddRequest,
     AddWithTTLRequest,
-    ChangeMembersRequest,
     CheckChildrenRequest,
-    ChildrenPageRequest,
-    CrdtRequest,
-    EndLeaseRequest,
     EnsurePathRequest,
-    EraseHistoryRequest,
-    FreshnessRequest,
     GetTTLRequest,
-    LeaseInfoRequest,
-    LeaseListRequest,
-    ProveRequest,
     PutProtectedRequest,
     PutTTLRequest,
     RaiseSequenceRequest,
-    ReadChangesRequest,
-    ReadChildrenRequest,
-    ReadHistoryRequest,
-    ReadQuotasRequest,
-    ReadSnapshotRequest,
-    SnapshotRequest,
-    StatusRequest,
-    TransferLeadershipRequest,
 )
 from coord_protocol.jute import Record
 from coord_protocol.leases import (

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from coord_protocol.errors import MarshallingError
-from coord_protocol.extensions import LeaseInfo, LeaseListResponse
+from coord_protocol.extensions.status import LeaseInfo, LeaseListResponse
 from coord_protocol.jute import Record, boolean, int32, pathname, ustring
 from coord_protocol.records import (
     ACL,

@@ -28,8 +28,8 @@ from coord.core.raft.types import Index, MemberId
 from coord.core.replica.messages import CompareState
 from coord.core.state.log.feature_levels import FEATURE_LEVELS
 from coord.server.peers import codec, handshake
-from coord_protocol import extensions, frames, jute, multi, numbering, records, requests
-from coord_protocol.extensions import OptionalDataType
+from coord_protocol import frames, jute, multi, numbering, records, requests
+from coord_protocol.extensions.consistency import _DATA_TYPES, OptionalDataType
 
 _WIRE_TYPES: dict[object, str] = {
     jute.boolean: "boolean",
@@ -102,7 +102,7 @@ def _client_protocol() -> Iterator[str]:
 
     # These tables decide how a record is read.
     yield f"FIRST_NUMBERED_XID = {numbering.FIRST_NUMBERED_XID}"
-    for number, data_type in enumerate(extensions._DATA_TYPES):
+    for number, data_type in enumerate(_DATA_TYPES):
         yield f"data type {number} = {data_type and data_type.name}"
     for operation in OPERATIONS.values():
         is_numbered = operation.opcode in numbering.NUMBERED_WRITES

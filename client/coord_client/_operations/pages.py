@@ -12,16 +12,8 @@ from typing import Self
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
 from coord_protocol.errors import NoLease, NotReadOnly
-from coord_protocol.extensions import (
-    ChildrenData,
-    ChildrenPage,
-    ChildrenPageRequest,
-    LeaseInfo,
-    LeaseInfoRequest,
-    LeaseListRequest,
-    LeaseListResponse,
-    ReadChildrenRequest,
-)
+from coord_protocol.extensions.children import ChildrenData, ChildrenPage, ChildrenPageRequest, ReadChildrenRequest
+from coord_protocol.extensions.status import LeaseInfo, LeaseInfoRequest, LeaseListRequest, LeaseListResponse
 from coord_protocol.requests import GetChildren2Response, GetChildrenRequest, OpCode
 
 

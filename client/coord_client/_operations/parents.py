@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Committed, Extension, Op, commit, has_ephemeral
-from coord_protocol.extensions import EnsurePathRequest
+from coord_protocol.extensions.znodes import EnsurePathRequest
 from coord_protocol.paths import parent_of
 from coord_protocol.requests import CreateMode, OpCode
 

@@ -5,7 +5,8 @@ from coord_client._operations.base_client import BaseClient
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
 from coord_protocol.errors import ApiError, Code, NoNode
-from coord_protocol.extensions import COUNTER_TTL_VERSION, GetTTLRequest, GetTTLResponse
+from coord_protocol.extensions import COUNTER_TTL_VERSION
+from coord_protocol.extensions.znodes import GetTTLRequest, GetTTLResponse
 from coord_protocol.requests import OpCode
 
 

@@ -13,7 +13,7 @@ from coord_client._session.options import SessionOptions
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_protocol.acls import derive_child_acl
 from coord_protocol.errors import CoordError, MarshallingError, NoAuth
-from coord_protocol.extensions import PutTTLRequest
+from coord_protocol.extensions.znodes import PutTTLRequest
 from coord_protocol.jute import Record
 from coord_protocol.leases import AcquireLeaseRequest, CreateWithLeaseRequest
 from coord_protocol.locks import ContendRequest

@@ -21,7 +21,7 @@ from contextvars import ContextVar
 from typing import Final
 
 from coord_protocol.errors import ClusterReset, SessionExpired
-from coord_protocol.extensions import ZxidGap
+from coord_protocol.extensions.handshake import ZxidGap
 
 NO_CLUSTER: Final = 0
 """Cluster id of ZooKeeper, which reports none."""

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from coord.admin.history.results import PastChange
 from coord.admin.recognition import Recipe, RecipePart, choose_part, plain_kind, recognize_ephemeral
-from coord_protocol.extensions import Actor
+from coord_protocol.extensions.history import Actor
 from coord_protocol.locks import holds_lock, parse_contender
 from coord_protocol.paths import parent_of
 

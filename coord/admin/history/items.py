@@ -20,7 +20,7 @@ from typing import Final, NamedTuple
 
 from coord.admin.history.results import PastChange
 from coord.admin.recognition import ItemId, split_item
-from coord_protocol.extensions import DeletionReason
+from coord_protocol.extensions.history import DeletionReason
 from coord_protocol.paths import parent_of, split
 from coord_protocol.queues import CLAIM_PREFIX, DEAD, ERROR
 from coord_protocol.records import EventType

@@ -18,7 +18,7 @@ from coord_client._session.chroot import Chroot
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_protocol.arguments import wrong_type
 from coord_protocol.errors import ExtensionUnavailable
-from coord_protocol.extensions import (
+from coord_protocol.extensions.history import (
     DROPPED_ACL,
     DeletionReason,
     HistoryPage,

@@ -6,7 +6,7 @@ from coord.admin.history.results import Moment, PastChange
 from coord.admin.policies import read_related_policies
 from coord_client import Client
 from coord_client._session.chroot import Chroot
-from coord_protocol.extensions import HistoryScope
+from coord_protocol.extensions.history import HistoryScope
 from coord_protocol.paths import is_within
 from coord_protocol.policies import POLICY_PATH, Policy, parse_policy, policy_path, subtrees_containing
 from coord_protocol.records import EventType

@@ -13,7 +13,7 @@ from coord.admin.history.pages import Bound, Coverage, HistoryReader, Selection
 from coord.admin.history.results import Moment, PastChange, PastZnode
 from coord.admin.history.scanning import OnStep, all_paths, is_excluded_system_znode, scan
 from coord_protocol.errors import HistoryCompacted, NoAuth, NoNode
-from coord_protocol.extensions import HistoryScope
+from coord_protocol.extensions.history import HistoryScope
 from coord_protocol.paths import parent_of, split
 from coord_protocol.records import EventType
 

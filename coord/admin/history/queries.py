@@ -9,7 +9,7 @@ from coord.admin.history.point_in_time import read_children, read_znodes
 from coord.admin.history.results import History, Moment, PastChange, PastZnode, Tenure
 from coord.admin.history.tenures import read_tenures
 from coord_protocol.arguments import require_type
-from coord_protocol.extensions import HistoryScope
+from coord_protocol.extensions.history import HistoryScope
 
 
 class ClusterHistory:

@@ -4,7 +4,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Final, Generic, NamedTuple, TypeAlias, TypeVar
 
 from coord.admin.recognition import Recipe, RecipeKind
-from coord_protocol.extensions import Actor, DeletionReason
+from coord_protocol.extensions.history import Actor, DeletionReason
 from coord_protocol.records import ACL, EventType, Stat
 
 T = TypeVar("T")

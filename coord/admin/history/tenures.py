@@ -20,7 +20,7 @@ from coord.admin.recognition import KINDS_WITH_CONTENDERS, decode_name, recogniz
 from coord_client._operations.pages import read_lease
 from coord_client._runtime.concurrency import for_each
 from coord_protocol.errors import NoLease
-from coord_protocol.extensions import Actor, DeletionReason, HistoryScope
+from coord_protocol.extensions.history import Actor, DeletionReason, HistoryScope
 from coord_protocol.locks import parse_contender
 from coord_protocol.paths import parent_of
 from coord_protocol.records import EventType

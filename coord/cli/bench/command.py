@@ -9,7 +9,8 @@ from rich.table import Table
 from coord.cli.bench.load import ConnectionOptions, LoadError, LoadResult
 from coord.cli.bench.scenario import Scenario, run_scenario
 from coord.cli.bench.workloads import parse_mix
-from coord.cli.common.cluster import ClusterOptions, connection_options
+from coord.cli.common.cluster import ClusterOptions
+from coord.cli.common.cluster_options import connection_options
 from coord.cli.common.parameters import Duration, Parsed
 from coord.cli.common.tables import print_table
 from coord_protocol.errors import Code

@@ -1,7 +1,7 @@
 """The name under which all commands show a client."""
 
 from coord.cli.common.znode_documents import format_id
-from coord_protocol.extensions import Actor
+from coord_protocol.extensions.history import Actor
 
 
 def format_client(owner: Actor, stored_name: str = "") -> str:

@@ -1,9 +1,4 @@
-"""The cluster that a command uses: the options that select it, and one session with it.
-
-    @click.command()
-    @cluster_options
-    def sync(cluster: ClusterOptions) -> None:
-        cluster.read(lambda client: client.sync())
+"""The cluster that a command uses, and one session with it. `cluster_options` has the options that select it.
 
 Commands connect only through `ClusterOptions`, so that each connection has the user's TLS settings, and so that the
 user's credentials and operator rights are used only at the cluster for which they are meant.
@@ -11,45 +6,33 @@ user's credentials and operator rights are used only at the cluster for which th
 
 import getpass
 import socket
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from concurrent.futures import wait
+from collections.abc import AsyncIterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
-from functools import partial, wraps
-from pathlib import Path
+from functools import partial
 from ssl import SSLContext
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import anyio
 import anyio.to_thread
 import click
-from click.core import ParameterSource
 
 from coord.admin import Admin
 from coord.admin.four_letter_words import monitor
-from coord.admin.operators import as_operator
-from coord.cli.common.acl_option import acl_entry
-from coord.cli.common.exit_codes import ExitCode, Failure, checking_arguments, errors_as_exit_codes, first_leaf
-from coord.cli.common.parameters import Duration, Parsed
-from coord.cli.common.suggestions import find_similar_path
+from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.unfiltered import read_unfiltered
-from coord.platform.unix_tool import SIGNAL_CHECK_INTERVAL
+from coord.cli.common.work import SharedSession, Work, run_with_suggestion, run_with_unknown_outcome
 from coord_client import ACL, Client, SessionState
 from coord_client._connecting import open_client
 from coord_client._operations.policies import read_crdt_type
-from coord_client._profiles.servers import DEFAULT_SERVERS
-from coord_client._profiles.settings import OPTIONS, choose_settings
-from coord_client._profiles.values import check_servers, parse_credentials
 from coord_client.renewal import Renewable
 from coord_protocol.address import Address, parse_hosts
 from coord_protocol.dns import LOOK_UP_TIMEOUT
-from coord_protocol.errors import AuthFailed, CoordError, NoNode, OperationTimeout
+from coord_protocol.errors import AuthFailed, CoordError, OperationTimeout
 from coord_protocol.printable import printable
 from coord_protocol.requests import SASL_SCHEMES
 
 if TYPE_CHECKING:
-    from anyio.from_thread import BlockingPortal
-
     from coord.cli.common.diagnosis import Diagnosis
     from coord.core.status import ServerStatus
 
@@ -59,77 +42,7 @@ STATUS_TIMEOUT: Final = 2.0  # seconds to connect to one server, again for an el
 DIAGNOSIS_TIMEOUT: Final = 1.0  # seconds to wait for a status that explains an error; it takes a few milliseconds
 WAIT_REPORT_INTERVAL: Final = 10.0  # seconds between checks of why a command waits; an election takes far less
 
-WHOLE_CLUSTER_COMMANDS: Final = frozenset(
-    {
-        "status",
-        "top",
-        "doctor",
-        "session",
-        "member",
-        "backup",
-        "verify",
-        "quota",
-        "admin snapshot",
-        "admin erase-history",
-    }
-)
-"""Commands that work on servers, or only with whole paths. They may be given servers without a profile's root."""
-
 T = TypeVar("T")
-Work = Callable[[Client], Awaitable[T]]
-
-_FILE: Final = click.Path(dir_okay=False, readable=False, path_type=Path)
-_OPTIONS: Final = (
-    click.option(
-        "--servers", "--hosts", type=Parsed("HOST:PORT,…[/ROOT]", check_servers),
-        envvar="COORD_SERVERS", show_envvar=True,
-        help=f"Servers to connect to, by default {DEFAULT_SERVERS}. With ROOT, all paths are relative to ROOT.",
-    ),
-    click.option(
-        "--auth", type=Parsed("SCHEME:CREDENTIALS", parse_credentials), multiple=True, envvar="COORD_AUTH",
-        show_envvar=True, help="Credentials: digest:USER:PASSWORD, sasl:USER:PASSWORD or kerberos:SERVICE. `ps` shows "
-        "this option to all users, so prefer the environment variable, which takes a space-separated list.",
-    ),
-    click.option(
-        "--default-acl", type=acl_entry, multiple=True, envvar="COORD_DEFAULT_ACL", show_envvar=True,
-        help="ACL entry for the znodes that commands create without --acl, such as auth::cdrwa; can be repeated.  "
-        "[default: inherited from a protected parent with a login or TLS; otherwise world:anyone:cdrwa]",
-    ),
-    click.option(
-        "--tls-ca", type=_FILE, envvar="COORD_TLS_CA", show_envvar=True,
-        help="Use TLS, and trust only server certificates signed by this CA.",
-    ),
-    click.option(
-        "--tls-cert", type=_FILE, envvar="COORD_TLS_CERT", show_envvar=True,
-        help="Use mutual TLS (mTLS) with this client certificate. Without --tls-ca, the system's CAs are trusted.",
-    ),
-    click.option(
-        "--tls-key", type=_FILE, envvar="COORD_TLS_KEY", show_envvar=True,
-        help="Private key of --tls-cert, if that file does not contain it.",
-    ),
-    click.option(
-        "--profile", metavar="NAME|FILE", envvar="COORD_PROFILE", show_envvar=True,
-        help="Read servers, credentials, default ACL and TLS files from [NAME] in ~/.config/coord.toml, or from "
-        "[default] in FILE. A value that contains a slash or ends with .toml is a FILE.",
-    ),
-)  # fmt: skip
-
-
-class SharedSession(NamedTuple):
-    """The session of `coord shell`, and the portal to the thread of its event loop."""
-
-    portal: "BlockingPortal"
-    client: Client
-
-    def run(self, work: Work[T]) -> T:
-        """Run `work` in the session's event loop, and return its result."""
-        task = self.portal.start_task_soon(work, self.client)
-        try:
-            while not wait([task], SIGNAL_CHECK_INTERVAL).done:  # on Windows, Ctrl-C does not interrupt a wait
-                pass
-            return task.result()
-        finally:
-            task.cancel()  # after Ctrl-C, the task would keep running in the shell's event loop
 
 
 @dataclass(frozen=True, slots=True)
@@ -316,7 +229,7 @@ class ClusterOptions:
         with errors_as_exit_codes(writes=writes):
             if not writes:
                 return self._run_in_session(work)
-            return self._run_in_session(partial(_run_with_unknown_outcome, work), author=_get_author_name())
+            return self._run_in_session(partial(run_with_unknown_outcome, work), author=_get_author_name())
 
     def _with_timeout(self, work: Work[T], *, is_list: bool) -> Work[T]:
         async def work_with_timeout(client: Client) -> T:
@@ -369,7 +282,7 @@ class ClusterOptions:
 
     def _run_in_session(self, work: Work[T], *, path: str | None = None, author: str | None = None) -> T:
         """Run `work` in the session of `coord shell`, or else in a new session."""
-        work = partial(_run_with_suggestion, work)
+        work = partial(run_with_suggestion, work)
         if self.session is not None:
             return self.session.run(work)
         return anyio.run(self._run_in_new_session, work, path, author, backend="trio")
@@ -406,40 +319,11 @@ class ClusterOptions:
         return diagnose(statuses) if statuses else None
 
 
-def or_as_operator(work: Work[T]) -> Work[T]:
-    """Return work that is repeated on the server's operator socket if an ACL forbids it."""
-    return lambda client: as_operator(client, work)
-
-
 async def _report_search(client: Client) -> None:
     """Print why no server is reached, at the time when a command with the default timeout would fail."""
     await anyio.sleep(DEFAULT_TIMEOUT)
     if not client.session.connections:
         click.echo(printable(f"waiting: no server reached yet: {client.session.last_error}"), err=True)
-
-
-async def _run_with_suggestion(work: Work[T], client: Client) -> T:
-    """Run `work`. If a znode is missing, the error names an existing znode with a similar path."""
-    try:
-        return await work(client)
-    except NoNode as error:
-        similar = await find_similar_path(client, error.path)
-        if similar is not None and similar != error.path:
-            raise Failure(f"{error}; did you mean {similar}?", ExitCode.NO) from None
-        raise
-
-
-async def _run_with_unknown_outcome(work: Work[T], client: Client) -> T:
-    """Run `work`, and mark any error as not definite.
-
-    An error describes only one request, and the work may already have sent others.
-    """
-    try:
-        return await work(client)
-    except (CoordError, ExceptionGroup) as error:
-        if isinstance(cause := first_leaf(error), CoordError):
-            cause.definite = False
-        raise
 
 
 def _get_author_name() -> str:
@@ -475,81 +359,3 @@ async def _prepare_to_read(client: Client, path: str, timeout: float) -> bool:
     with anyio.move_on_after(timeout):
         return await read_crdt_type(client, path) is not None
     return False
-
-
-def read_cluster_options(context: click.Context) -> ClusterOptions:
-    """Return the `ClusterOptions` of a command. Raises `Failure`.
-
-    The command line takes precedence over the environment variables, and the variables over the profile. Inside
-    `coord shell`, the result is the shell's options.
-    """
-    typed = [name for name in OPTIONS if context.get_parameter_source(name) is ParameterSource.COMMANDLINE]
-    shell_options = context.find_object(ClusterOptions)
-    if shell_options is not None:
-        if typed:
-            option = _format_option_name(typed[0])
-            raise Failure(f"the shell has one session: give {option} to `coord shell` itself", ExitCode.USAGE)
-        return shell_options
-
-    with checking_arguments():
-        settings = choose_settings(
-            {name: context.params[name] for name in typed if name in context.params},
-            warn=lambda text: click.echo(f"warning: {text}", err=True),
-            format_option=_format_option_name,
-            uses_root=not _is_for_whole_cluster(context),
-        )
-    return ClusterOptions(
-        settings.servers,
-        settings.auth,
-        renewable_auth=settings.renewable_auth,
-        default_acl=settings.default_acl,
-        tls=settings.tls,
-        environment=settings.environment,
-    )
-
-
-def _is_for_whole_cluster(context: click.Context) -> bool:
-    """Return whether a command, or a group that contains it, is in `WHOLE_CLUSTER_COMMANDS`."""
-    if context.parent is None:
-        return False
-    name = context.command_path.removeprefix(context.find_root().command_path).strip()
-    return name in WHOLE_CLUSTER_COMMANDS or _is_for_whole_cluster(context.parent)
-
-
-def _format_option_name(name: str) -> str:
-    return f"--{name.replace('_', '-')}"
-
-
-def connection_options(command: Callable[..., T]) -> Callable[..., T]:
-    """Add --servers, --auth and the other `_OPTIONS`. The command gets a `ClusterOptions` as its first argument."""
-
-    @wraps(command)
-    def with_cluster(*args: Any, **kwargs: Any) -> T:
-        cluster = read_cluster_options(click.get_current_context())
-        other_kwargs = {name: value for name, value in kwargs.items() if name not in OPTIONS}
-        return command(cluster, *args, **other_kwargs)
-
-    for option in reversed(_OPTIONS):
-        option(with_cluster)
-    return with_cluster
-
-
-def cluster_options(command: Callable[..., T]) -> Callable[..., T]:
-    """Add the options of `connection_options` and --timeout to a command that uses `read`, `write` or `run`."""
-
-    @connection_options
-    @click.option(
-        "--timeout", type=Duration(min=0, min_open=True),
-        help="Seconds to wait for a server, and again for its answers.  "
-        f"[default: {DEFAULT_TIMEOUT:g}; no limit for lists]",
-    )  # fmt: skip
-    @wraps(command)
-    def with_timeout(cluster: ClusterOptions, *args: Any, timeout: float | None, **kwargs: Any) -> T:
-        if timeout is not None:
-            cluster = replace(cluster, timeout=timeout, list_timeout=timeout)
-        return command(cluster, *args, **kwargs)
-
-    return with_timeout
-
-
-json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")

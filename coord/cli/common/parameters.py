@@ -1,4 +1,4 @@
-"""Types of arguments and options."""
+"""Types of arguments and options, and the option --json."""
 
 import re
 from collections.abc import Callable
@@ -188,3 +188,6 @@ class Parsed(click.ParamType[T]):
             return self._parse(value)
         except self._errors as error:
             self.fail(str(error), param, ctx)
+
+
+json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")

@@ -21,7 +21,7 @@ from coord.cli.export_import.operations import OVERHEAD_BYTES, Write, commit_wri
 from coord.cli.export_import.stored_znodes import StoredZnode, read_subtree
 from coord_client import Client, EventType
 from coord_protocol.errors import BadArguments, BadVersion, ExtensionError, NoAuth, NoNode
-from coord_protocol.extensions import ANY_ZXID, MAX_CHECKED_CHILDREN, CheckChildrenRequest
+from coord_protocol.extensions.znodes import ANY_ZXID, MAX_CHECKED_CHILDREN, CheckChildrenRequest
 from coord_protocol.paths import join, split
 from coord_protocol.requests import CheckVersionRequest, OpCode
 

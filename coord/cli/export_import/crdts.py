@@ -10,7 +10,7 @@ from coord.core.state.subtrees.crdt.entries import ENTRY_OF, Unsupported, Value,
 from coord_client import INHERITED_ACL, OPEN_ACL_UNSAFE, Client
 from coord_client.crdt import send
 from coord_protocol.errors import ExtensionError, NoNode
-from coord_protocol.extensions import CrdtRequest
+from coord_protocol.extensions.consistency import CrdtRequest
 from coord_protocol.paths import parent_of
 from coord_protocol.policies import DataType, subtrees_containing
 

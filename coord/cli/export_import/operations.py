@@ -10,7 +10,7 @@ from coord.admin.requests import commit_operations
 from coord.cli.export_import.changes import Difference
 from coord.cli.export_import.document import Content
 from coord_client import Client
-from coord_protocol.extensions import RaiseSequenceRequest
+from coord_protocol.extensions.znodes import RaiseSequenceRequest
 from coord_protocol.multi import Operation
 from coord_protocol.requests import CreateMode, CreateRequest, CreateTTLRequest, DeleteRequest, OpCode, SetDataRequest
 from coord_protocol.timers import SetDueRequest

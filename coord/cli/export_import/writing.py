@@ -10,7 +10,7 @@ from coord.cli.export_import.conflicts import Baseline
 from coord.cli.export_import.operations import Write, build_writes, commit_writes, in_batches
 from coord.cli.export_import.policies import PolicyChange
 from coord_client import Client
-from coord_protocol.extensions import PutTTLRequest
+from coord_protocol.extensions.znodes import PutTTLRequest
 from coord_protocol.requests import OpCode
 
 

@@ -11,8 +11,10 @@ from coord.admin.operators import as_operator
 from coord.backup.backup_file import Backup, UnfinishedBackup
 from coord.backup.download import back_up
 from coord.backup.errors import DATA_ERRORS
-from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
+from coord.cli.common.cluster import ClusterOptions
+from coord.cli.common.cluster_options import cluster_options
 from coord.cli.common.exit_codes import errors_as_exit_codes
+from coord.cli.common.parameters import json_option
 from coord.cli.common.progress import Tally, progress_bar
 from coord.cli.znodes.policy import read_crdt_roots
 from coord_client import Client

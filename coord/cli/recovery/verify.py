@@ -6,7 +6,8 @@ from pathlib import Path
 import click
 
 from coord.admin import Admin
-from coord.cli.common.cluster import ClusterOptions, cluster_options
+from coord.cli.common.cluster import ClusterOptions
+from coord.cli.common.cluster_options import cluster_options
 from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
 from coord.cli.common.lines import print_lines
 from coord.cli.common.parameters import Parsed

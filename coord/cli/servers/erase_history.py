@@ -7,7 +7,8 @@ import click
 
 from coord.admin import Admin
 from coord.admin.operators import require_operator
-from coord.cli.common.cluster import ClusterOptions, cluster_options
+from coord.cli.common.cluster import ClusterOptions
+from coord.cli.common.cluster_options import cluster_options
 from coord.cli.common.confirmation import require_terminal_or_yes, yes_option
 
 

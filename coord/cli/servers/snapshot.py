@@ -5,7 +5,9 @@ import json
 import click
 
 from coord.admin import Admin
-from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
+from coord.cli.common.cluster import ClusterOptions
+from coord.cli.common.cluster_options import cluster_options
+from coord.cli.common.parameters import json_option
 
 
 @click.command()

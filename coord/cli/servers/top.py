@@ -13,7 +13,8 @@ import trio
 from rich.console import Console, RenderableType
 from rich.segment import Segment
 
-from coord.cli.common.cluster import ClusterOptions, connection_options
+from coord.cli.common.cluster import ClusterOptions
+from coord.cli.common.cluster_options import connection_options
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.parameters import Duration
 from coord.cli.common.shortening import CUT

@@ -10,7 +10,7 @@ from coord.admin.operators import require_operator
 from coord.cli.common.exit_codes import AS_SUPERUSER
 from coord_client import Client
 from coord_protocol.errors import CoordError, NoLease, NotOperator
-from coord_protocol.extensions import LeaseInfo
+from coord_protocol.extensions.status import LeaseInfo
 
 REVOKE_TIMEOUT: Final = 10.0  # seconds; longer than an election takes
 CHECK_TIMEOUT: Final = 2.0  # seconds; the user waits for this check

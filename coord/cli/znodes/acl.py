@@ -8,9 +8,11 @@ from codecs import BOM_UTF8
 import click
 
 from coord.cli.common.acl_option import acl_documents, acl_entry
-from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option, or_as_operator
+from coord.cli.common.cluster import ClusterOptions
+from coord.cli.common.cluster_options import cluster_options
 from coord.cli.common.lines import print_lines, read_line
-from coord.cli.common.parameters import VERSION
+from coord.cli.common.parameters import VERSION, json_option
+from coord.cli.common.work import or_as_operator
 from coord.cli.common.znode_documents import stat_document
 from coord.cli.common.znode_paths import path_argument
 from coord.core.state.znodes.acl import digest_of, fix_up

@@ -11,9 +11,11 @@ from typing import Final
 import click
 
 from coord.admin import Admin
-from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
+from coord.cli.common.cluster import ClusterOptions
+from coord.cli.common.cluster_options import cluster_options
 from coord.cli.common.formatting import duration
 from coord.cli.common.lines import print_lines, print_rows
+from coord.cli.common.parameters import json_option
 from coord.cli.common.tables import PlainTable
 from coord.cli.common.time_options import TypedMoment, at_option, resolve_moment
 from coord.cli.common.znode_documents import data_document, format_id, format_local_time, stat_document

@@ -5,9 +5,12 @@ import json
 import click
 
 from coord.admin import Admin
-from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option, or_as_operator
+from coord.cli.common.cluster import ClusterOptions
+from coord.cli.common.cluster_options import cluster_options
 from coord.cli.common.exit_codes import ExitCode, Failure
+from coord.cli.common.parameters import json_option
 from coord.cli.common.tables import PlainTable
+from coord.cli.common.work import or_as_operator
 from coord.cli.common.znode_paths import path_argument
 from coord_client import Client
 from coord_protocol.errors import NoNode

@@ -10,11 +10,13 @@ from typing import IO, Final, TypeVar
 import click
 
 from coord.cli.common.acl_option import acl_option
-from coord.cli.common.cluster import ClusterOptions, Work, cluster_options, json_option
+from coord.cli.common.cluster import ClusterOptions
+from coord.cli.common.cluster_options import cluster_options
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.lines import print_lines
-from coord.cli.common.parameters import VERSION, Duration, TakesNegativeValue
+from coord.cli.common.parameters import VERSION, Duration, TakesNegativeValue, json_option
 from coord.cli.common.parents import create_guarding_parents
+from coord.cli.common.work import Work
 from coord.cli.common.znode_documents import stat_document
 from coord.cli.common.znode_paths import znode_path
 from coord.core.config import LARGEST_FRAME_BYTES, MAX_FRAME_BYTES

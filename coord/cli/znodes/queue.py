@@ -25,10 +25,12 @@ from coord.admin.queues import (
     settle_items,
 )
 from coord.admin.recognition import split_item
-from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
+from coord.cli.common.cluster import ClusterOptions
+from coord.cli.common.cluster_options import cluster_options
 from coord.cli.common.confirmation import require_terminal_or_yes, yes_option
 from coord.cli.common.exit_codes import AS_SUPERUSER, ExitCode, Failure
 from coord.cli.common.formatting import count, quantity
+from coord.cli.common.parameters import json_option
 from coord.cli.common.queue_items import ITEM_HEADINGS, format_item_cells, format_item_counts
 from coord.cli.common.tables import PlainTable
 from coord.cli.common.znode_documents import data_document

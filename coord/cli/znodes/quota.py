@@ -11,11 +11,13 @@ from typing import Final
 import click
 
 from coord.admin.quotas import QuotaListing, read_quotas
-from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option, or_as_operator
+from coord.cli.common.cluster import ClusterOptions
+from coord.cli.common.cluster_options import cluster_options
 from coord.cli.common.exit_codes import ExitCode, Failure
-from coord.cli.common.parameters import ByteSize
+from coord.cli.common.parameters import ByteSize, json_option
 from coord.cli.common.tables import PlainTable
 from coord.cli.common.unfiltered import HIDDEN_BY_ACLS, read_unfiltered
+from coord.cli.common.work import or_as_operator
 from coord.cli.common.znode_paths import path_argument
 from coord.core.state.znodes import sizes
 from coord.core.state.znodes.quotas import LIMITS, MAX_LIMIT, QUOTA_PATH, STATS, QuotaUse, parse_quota

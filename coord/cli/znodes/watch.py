@@ -13,10 +13,11 @@ from typing import Final, Literal, NamedTuple
 import click
 import trio
 
-from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
+from coord.cli.common.cluster import ClusterOptions
+from coord.cli.common.cluster_options import cluster_options
 from coord.cli.common.exit_codes import ExitCode, Failure, checking_arguments
 from coord.cli.common.lines import print_lines
-from coord.cli.common.parameters import Parsed, RunsProgram, parse_zxid
+from coord.cli.common.parameters import Parsed, RunsProgram, json_option, parse_zxid
 from coord.cli.common.signals import cancelled_by_signals
 from coord.cli.common.znode_documents import data_document, format_iso_time, format_local_time, stat_document
 from coord.cli.common.znode_paths import path_argument, path_variable

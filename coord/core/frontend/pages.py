@@ -20,14 +20,8 @@ from coord.core.state.sessions.leases import Lease
 from coord.core.state.znodes.acl import READ, permits
 from coord.core.state.znodes.sorted_children import SortedChildren
 from coord.core.state.znodes.znode import ROOT, Znode
-from coord_protocol.extensions import (
-    HIDDEN_MZXID,
-    ChildrenData,
-    ChildrenPage,
-    LeaseInfo,
-    LeaseListResponse,
-    ReadChildrenRequest,
-)
+from coord_protocol.extensions.children import HIDDEN_MZXID, ChildrenData, ChildrenPage, ReadChildrenRequest
+from coord_protocol.extensions.status import LeaseInfo, LeaseListResponse
 from coord_protocol.paths import join
 
 MAX_PAGE_ITEMS: Final[Annotated[int, Limit(smallest=1)]] = 1000

@@ -13,7 +13,7 @@ from coord.core.state.outcomes import Created, MultiDone, MultiFailed, Outcome, 
 from coord.core.state.sessions.reply_bodies import encoded_path, multi_body
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code
-from coord_protocol.extensions import ExtensionFailure
+from coord_protocol.extensions.failures import ExtensionFailure
 from coord_protocol.leases import LeaseResponse
 from coord_protocol.numbering import RecalledOutcome, RecallResponse
 from coord_protocol.records import STAT_STRUCT, SYNC_CONNECTED, WatcherEvent

@@ -29,7 +29,7 @@ import msgspec
 from coord.core.raft.types import Index, LogId, MemberId
 from coord.core.state.history.changes import HistorySegment
 from coord.core.state.history.files import FileHead
-from coord_protocol.extensions import LogProof
+from coord_protocol.extensions.operators import LogProof
 
 
 class BeginSnapshot(msgspec.Struct, frozen=True, gc=False):

@@ -19,7 +19,7 @@ from coord.core.proofs import leaf_hash
 from coord.core.raft.types import BEGINNING, Index, LogId, Term
 from coord.server.storage.merkle import MerkleTree
 from coord.server.storage.records import EMPTY_LOG_HASH, LOG_HASH_BYTES
-from coord_protocol.extensions import LogProof
+from coord_protocol.extensions.operators import LogProof
 
 
 class LogSummary(msgspec.Struct, frozen=True, gc=False):

@@ -11,7 +11,7 @@ from coord import embedded
 from coord.testing.local.blocking import Cluster
 from coord_client import connect
 from coord_client.crdt import send
-from coord_protocol.extensions import CrdtRequest
+from coord_protocol.extensions.consistency import CrdtRequest
 from tests.cli.commands import Shell
 from tests.waiting import wait_until
 

@@ -14,7 +14,8 @@ from coord.core.status import HistoryCopy, HistoryStatus, ServerStatus, encode_j
 from coord_client import Client
 from coord_protocol.address import Address
 from coord_protocol.errors import Code, ConnectionLost
-from coord_protocol.extensions import JoiningMember, StatusResponse
+from coord_protocol.extensions.operators import JoiningMember
+from coord_protocol.extensions.status import StatusResponse
 from coord_protocol.requests import OpCode
 from tests import statuses
 from tests.client.inline_server import Action, InlineServer, Reply

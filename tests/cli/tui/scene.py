@@ -40,7 +40,7 @@ from coord.core.status import (
     SubtreeStatus,
 )
 from coord_client import Stat
-from coord_protocol.extensions import LeaseInfo
+from coord_protocol.extensions.status import LeaseInfo
 from coord_protocol.locks import Mark
 from tests import statuses
 

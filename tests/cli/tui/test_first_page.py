@@ -25,7 +25,7 @@ from coord.cli.tui.widgets.holders import render_holders
 from coord.core.state.znodes.quotas import Quota, QuotaUse
 from coord.core.state.znodes.sizes import Size
 from coord.core.status import OverloadedLock
-from coord_protocol.extensions import LeaseInfo
+from coord_protocol.extensions.status import LeaseInfo
 from tests.cli.tui.rendering import AT_ELECTION, VIEW, press_keys, render, render_segments
 from tests.cli.tui.scene import ADDRESSES, NOON_MS, PERMIT, candidate, kazoo, lease_info, status, tenure
 

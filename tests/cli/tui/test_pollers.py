@@ -19,7 +19,7 @@ from coord.core.frontend import pages
 from coord.testing.local.cluster import LocalCluster, running
 from coord_client import CREATOR_ALL_ACL, Client, Create, connect
 from coord_protocol.address import Address
-from coord_protocol.extensions import LeaseInfo
+from coord_protocol.extensions.status import LeaseInfo
 from tests.e2e.clusters import TEST_TIMEOUT, paused
 
 pytestmark = [pytest.mark.e2e, pytest.mark.ci]

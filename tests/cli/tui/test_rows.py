@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from coord.admin import RecipeKind
 from coord.cli.tui.data.rows import Owner, Row, build_rows
-from coord_protocol.extensions import LeaseInfo
+from coord_protocol.extensions.status import LeaseInfo
 from coord_protocol.locks import Mark
 from tests.cli.tui.scene import candidate, kazoo, lease_info
 

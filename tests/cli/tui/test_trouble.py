@@ -17,7 +17,7 @@ from coord.cli.tui.data.view import ClusterEvent, ClusterView, Sample, ServerAns
 from coord.cli.tui.listing import list_holdings, list_rows
 from coord.cli.tui.state import UiState
 from coord.cli.tui.widgets.names import shorten_names
-from coord_protocol.extensions import LeaseInfo
+from coord_protocol.extensions.status import LeaseInfo
 from coord_protocol.locks import Mark
 from tests.cli.tui.rendering import press_keys, render
 from tests.cli.tui.scene import ADDRESSES, NOON_MS, kazoo, lease_info, status

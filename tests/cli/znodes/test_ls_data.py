@@ -6,7 +6,7 @@ from coord_client import ACL, Client, Create
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
 from coord_client.sync import connect
-from coord_protocol.extensions import ChildrenData
+from coord_protocol.extensions.children import ChildrenData
 from coord_protocol.marks import add_mark
 from coord_protocol.records import Permission
 from coord_protocol.requests import DeleteRequest, OpCode

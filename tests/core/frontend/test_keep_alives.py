@@ -13,7 +13,8 @@ from coord.core.raft import Configuration, EntryBatch, Index, MemberId, Membersh
 from coord.core.replica.replica import Replica
 from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
-from coord_protocol.extensions import EXTENSIONS_VERSION, EndLeaseRequest
+from coord_protocol.extensions import EXTENSIONS_VERSION
+from coord_protocol.extensions.operators import EndLeaseRequest
 from coord_protocol.frames import PING_XID
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.requests import ANY_VERSION, CheckVersionRequest, OpCode

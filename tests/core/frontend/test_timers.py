@@ -9,7 +9,8 @@ from coord.core.state.log.feature_levels import TIMERS_LEVEL
 from coord.core.state.queues.due_times import find_due_time
 from coord.core.state.znodes.acl import OPEN
 from coord_protocol.errors import Code
-from coord_protocol.extensions import HistoryScope, PutTTLRequest, ReadHistoryRequest
+from coord_protocol.extensions.history import HistoryScope, ReadHistoryRequest
+from coord_protocol.extensions.znodes import PutTTLRequest
 from coord_protocol.jute import Record
 from coord_protocol.multi import decode_multi_response, find_failure
 from coord_protocol.queues import ClaimResponse, CreateDelayedRequest, Settlement, SettleRequest

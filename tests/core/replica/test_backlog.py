@@ -8,7 +8,7 @@ from coord.core.raft import MemberId
 from coord.core.raft.ready import BecameLeader
 from coord.core.replica.inputs import PeerLost, TransferLeadership
 from coord_protocol.errors import Code
-from coord_protocol.extensions import TransferLeadershipRequest
+from coord_protocol.extensions.operators import TransferLeadershipRequest
 from coord_protocol.requests import OpCode
 from tests.core.membership import change_members
 from tests.core.users import connected

@@ -5,7 +5,7 @@ import pytest
 from coord.core.state.log import command_bodies as bodies
 from coord.core.state.outcomes import MultiDone, MultiFailed
 from coord_protocol.errors import Code, MarshallingError
-from coord_protocol.extensions import ANY_ZXID, MAX_CHECKED_CHILDREN
+from coord_protocol.extensions.znodes import ANY_ZXID, MAX_CHECKED_CHILDREN
 from coord_protocol.records import ACL, Permission
 from coord_protocol.requests import ANY_VERSION
 from tests.core.state import make

@@ -8,7 +8,7 @@ from coord.core.state.znodes.acl import CREATE, READ, WRITE
 from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH
 from coord.core.state.znodes.znode import AUTOMATIC_EXPIRY, NO_EXPIRY
 from coord_protocol.errors import Code
-from coord_protocol.extensions import MAX_NUMBER_LENGTH
+from coord_protocol.extensions.znodes import MAX_NUMBER_LENGTH
 from coord_protocol.paths import MAX_DEPTH
 from coord_protocol.records import EventType, Permission
 from tests.core.state import make

@@ -24,7 +24,7 @@ from coord.core.state.sessions.reply_bodies import body_of
 from coord.core.state.znodes.acl import SUPER
 from coord.core.state.znodes.applications import record_of
 from coord_protocol.errors import Code
-from coord_protocol.extensions import DeletionReason
+from coord_protocol.extensions.history import DeletionReason
 from coord_protocol.paths import SEQUENCE_DIGITS, parent_of
 from coord_protocol.queues import ItemPosition, ListedState, ListItemsRequest, item_prefix
 from coord_protocol.records import EventType

@@ -9,13 +9,24 @@ from typing import Any, Final, get_args, get_origin
 
 from coord.core import status as statuses
 from coord.core.frontend.operations import OPERATIONS, Kind
-from coord_protocol import extensions, jute, leases, locks, multi, numbering, queues, requests, timers
+from coord_protocol import jute, leases, locks, multi, numbering, queues, requests, timers
 from coord_protocol import records as values
 from coord_protocol.errors import Code, error_for
+from coord_protocol.extensions import children, consistency, failures, handshake, history, operators, quotas, znodes
+from coord_protocol.extensions import status as status_records
 from coord_protocol.requests import OpCode
 from tests.docs.reference.markdown import docstrings, link, paragraphs, prose, table
 
-MODULES: Final = (extensions, numbering, queues, locks, leases, timers)
+MODULES: Final = (
+    *(status_records, children, quotas, handshake, znodes, history, operators, consistency, failures),
+    *(numbering, queues, locks, leases, timers),
+)
+LISTED_AFTER: Final = {
+    history.ReadChangesRequest: handshake.ConnectGaps,
+    handshake.SessionName: history.EraseHistoryRequest,
+}
+"""The records that the page does not list in the order of their modules, each with the record before it."""
+
 FIRST_EXTENSION: Final = 1000  # the lowest opcode of an extension, and minus the highest error code
 
 OF_ZOOKEEPER: Final = (
@@ -29,14 +40,14 @@ REPLIES: Final = {
     OpCode.ACQUIRE_LEASE: leases.LeaseResponse,
     OpCode.RENEW_LEASE: leases.LeaseResponse,
     OpCode.TAKE_OVER_LEASE: leases.LeaseResponse,
-    OpCode.LEASE_INFO: extensions.LeaseInfo,
-    OpCode.READ_CHANGES: extensions.ChangesPage,
-    OpCode.READ_HISTORY: extensions.HistoryPage,
+    OpCode.LEASE_INFO: status_records.LeaseInfo,
+    OpCode.READ_CHANGES: history.ChangesPage,
+    OpCode.READ_HISTORY: history.HistoryPage,
     OpCode.READ_HISTORY2: timers.HistoryPage2,
-    OpCode.PROVE: extensions.LogProof,
-    OpCode.FRESHNESS: extensions.Freshness,
-    OpCode.CHILDREN_PAGE: extensions.ChildrenPage,
-    OpCode.READ_CHILDREN: extensions.ChildrenData,
+    OpCode.PROVE: operators.LogProof,
+    OpCode.FRESHNESS: consistency.Freshness,
+    OpCode.CHILDREN_PAGE: children.ChildrenPage,
+    OpCode.READ_CHILDREN: children.ChildrenData,
     OpCode.CONTEND: locks.LockStatusResponse,
     OpCode.PUT_PROTECTED: requests.SetDataResponse,
     OpCode.PUT_TTL: requests.SetDataResponse,
@@ -54,7 +65,7 @@ WIRE_TYPES: Final[dict[Any, str]] = {
     values.AclsField: "vector of `ACL`",
     values.RequestAclsField: "vector of `ACL`",
     requests.OptionalFlag: "optional boolean",
-    extensions.OptionalDataType: "byte",
+    consistency.OptionalDataType: "byte",
 }
 STRUCT_TYPES: Final = {"q": "long", "i": "int", "?": "boolean"}
 JSON_TYPES: Final = {bool: "boolean", int: "integer", float: "number", str: "string", NoneType: "null"}
@@ -72,7 +83,11 @@ def classes(*modules: ModuleType) -> list[type]:
 
 def listed() -> list[type]:
     """Return the records and constants that the page lists."""
-    return [*OF_ZOOKEEPER, *classes(*MODULES)]
+    kinds = [*OF_ZOOKEEPER, *classes(*MODULES)]
+    for kind, previous in LISTED_AFTER.items():
+        kinds.remove(kind)
+        kinds.insert(kinds.index(previous) + 1, kind)
+    return kinds
 
 
 def name_of(opcode: OpCode) -> str:

@@ -4,7 +4,7 @@ from coord.core.proofs import HASH_BYTES, LogHead, is_extension
 from coord.core.raft.types import Index
 from coord.core.replica.disk_requests import ReadProof
 from coord.server.storage.store import Store
-from coord_protocol.extensions import LogProof
+from coord_protocol.extensions.operators import LogProof
 from tests.server.storage.building import append, truncate
 from tests.server.storage.lives import entries, fetch, file_of, live_store, place, restart, save
 from tests.server.storage.simulated import SimulatedFiles

@@ -20,7 +20,7 @@ from coord.core.state.znodes.znode import Znode
 from coord_client._operations.changes import HistoryCursor, TransactionReader
 from coord_client._session.request import Request
 from coord_client._session.watches import Watch, Watches
-from coord_protocol.extensions import ChangeRecord
+from coord_protocol.extensions.history import ChangeRecord
 from coord_protocol.records import EventType
 from coord_protocol.timers import HistoryPage2
 from tests.sim import scenarios

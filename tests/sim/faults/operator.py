@@ -12,7 +12,8 @@ import trio
 from coord.core.raft.types import MemberId
 from coord.testing.sim.cluster import peer_address_of
 from coord_protocol.errors import Code
-from coord_protocol.extensions import ChangeMembersRequest, ExtensionFailure, JoiningMember
+from coord_protocol.extensions.failures import ExtensionFailure
+from coord_protocol.extensions.operators import ChangeMembersRequest, JoiningMember
 from coord_protocol.requests import OpCode
 from tests.sim.cluster import CheckedCluster
 from tests.sim.faults.moves import Add, Mistype, Order, Remove, Replace, ReplaceAll, Return, SwapPart

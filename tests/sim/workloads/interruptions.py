@@ -16,7 +16,8 @@ import trio
 
 from coord.testing.sim.violation import Violation
 from coord_protocol.errors import Code
-from coord_protocol.extensions import AddRequest, EndLeaseRequest, EnsurePathRequest, PutProtectedRequest, PutTTLRequest
+from coord_protocol.extensions.operators import EndLeaseRequest
+from coord_protocol.extensions.znodes import AddRequest, EnsurePathRequest, PutProtectedRequest, PutTTLRequest
 from coord_protocol.jute import Record
 from coord_protocol.leases import (
     ANY_TOKEN,

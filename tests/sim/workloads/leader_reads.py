@@ -7,7 +7,7 @@ the commit index yet.
 import trio
 
 from coord.testing.sim.violation import Violation
-from coord_protocol.extensions import ConsistencyCheck, FreshnessRequest
+from coord_protocol.extensions.consistency import ConsistencyCheck, FreshnessRequest
 from coord_protocol.requests import OpCode
 from tests.sim.workloads.session import CheckedSession, SimulatedRequest
 from tests.sim.workloads.world import WorkloadWorld, read

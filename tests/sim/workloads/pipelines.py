@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 import trio
 
-from coord_protocol.extensions import ConsistencyCheck, FreshnessRequest
+from coord_protocol.extensions.consistency import ConsistencyCheck, FreshnessRequest
 from coord_protocol.requests import AddWatchMode, GetDataRequest, GetDataResponse, OpCode
 from tests.sim.programs.tally import PATH as COUNTER
 from tests.sim.workloads.basic import set_data, watch_for_ever

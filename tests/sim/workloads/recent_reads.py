@@ -10,7 +10,7 @@ from typing import NamedTuple
 import trio
 
 from coord.testing.sim.violation import Violation
-from coord_protocol.extensions import ConsistencyCheck, Freshness, FreshnessRequest
+from coord_protocol.extensions.consistency import ConsistencyCheck, Freshness, FreshnessRequest
 from coord_protocol.requests import OpCode
 from tests.sim.workloads.leader_reads import MAX_PAUSE, PATH
 from tests.sim.workloads.session import CheckedSession, SimulatedRequest

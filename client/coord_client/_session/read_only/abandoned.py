@@ -22,7 +22,7 @@ from coord_client._session.session import Session
 from coord_client._session.transport import Transport
 from coord_protocol.address import Address
 from coord_protocol.errors import NoLease
-from coord_protocol.extensions import LeaseInfo, LeaseInfoRequest
+from coord_protocol.extensions.status import LeaseInfo, LeaseInfoRequest
 from coord_protocol.requests import OpCode
 
 MAX_ATTEMPTS: Final = 6  # enough to pass a load balancer; limited, because a failed attempt may extend the session

@@ -15,7 +15,7 @@ from coord_client._runtime.retry import TEMPORARY
 from coord_client.recipes.replicated._batch import build_checks
 from coord_client.recipes.replicated._keys import escape
 from coord_protocol.errors import ApiError, BadVersion, CoordError, LockLost, NodeExists, SessionExpired
-from coord_protocol.extensions import ANY_ZXID
+from coord_protocol.extensions.znodes import ANY_ZXID
 from coord_protocol.paths import join
 from coord_protocol.records import Stat
 

@@ -28,7 +28,7 @@ from coord.cli.tui.data.summaries import QUERY_TIMEOUT, Summaries
 from coord.cli.tui.data.view import HIDDEN, NO_HISTORY, NOT_LOADED, ClusterView, identify_tenure
 from coord_client import Client
 from coord_protocol.errors import CoordError, NoAuth
-from coord_protocol.extensions import HistoryScope
+from coord_protocol.extensions.history import HistoryScope
 
 SLICE: Final = 5000  # transactions in one query
 LOOK_BACK: Final = 1_000_000  # transactions; a few minutes of reading if they all concern locks

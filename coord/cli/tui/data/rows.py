@@ -14,7 +14,7 @@ from coord.cli.common.client_names import format_client
 from coord.cli.common.formatting import count
 from coord.core.state.znodes.quotas import QuotaUse
 from coord.core.status import OverloadedLock
-from coord_protocol.extensions import LeaseInfo
+from coord_protocol.extensions.status import LeaseInfo
 from coord_protocol.locks import MAX_PERMITS, UNLIMITED, count_holders, parse_contender
 from coord_protocol.paths import parent_of
 

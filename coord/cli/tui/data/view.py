@@ -16,7 +16,7 @@ from coord.cli.common.diagnosis import Diagnosis
 from coord.cli.tui.data.rows import Owner, Row, ZnodeInfo
 from coord.core.status import ServerStatus
 from coord_client import Stat
-from coord_protocol.extensions import LeaseInfo
+from coord_protocol.extensions.status import LeaseInfo
 
 RECENT_MS: Final = 300_000
 """Time for which the first page draws attention to an event, or to an election that has lost its last leader."""

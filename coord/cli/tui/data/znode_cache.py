@@ -14,7 +14,7 @@ import trio
 from coord.cli.tui.data.rows import ZnodeInfo
 from coord_client import Client
 from coord_protocol.errors import CoordError, NoAuth, NoNode
-from coord_protocol.extensions import LeaseInfo
+from coord_protocol.extensions.status import LeaseInfo
 from coord_protocol.locks import parse_contender
 
 MAX_ZNODES_PER_SAMPLE: Final = 500  # further znodes are read with the following samples

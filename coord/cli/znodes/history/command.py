@@ -8,8 +8,10 @@ import click
 
 from coord.admin import Admin
 from coord.admin.recognition import split_item
-from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
+from coord.cli.common.cluster import ClusterOptions
+from coord.cli.common.cluster_options import cluster_options
 from coord.cli.common.exit_codes import ExitCode, Failure
+from coord.cli.common.parameters import json_option
 from coord.cli.common.time_options import FORMS, TypedMoment, format_time, moment_type, resolve_moment
 from coord.cli.common.znode_paths import parse_item_name, path_argument
 from coord.cli.znodes.history.documents import report_document

@@ -20,7 +20,7 @@ from coord.cli.znodes.history.changes import Removal, is_empty_creation, is_empt
 from coord.cli.znodes.history.summary import Count, HistorySummary, Hold, LockUsage, Loss, QueueEvents, recognize_change
 from coord_client import Client
 from coord_protocol.errors import NoAuth
-from coord_protocol.extensions import HistoryScope
+from coord_protocol.extensions.history import HistoryScope
 from coord_protocol.paths import join
 from coord_protocol.queues import DEAD, ITEMS
 

@@ -17,7 +17,9 @@ from coord.core.frontend.request import BODY
 from coord.core.state.sessions.leases import EndedLease
 from coord.core.state.znodes.acl import Identity, is_admissible, without_passwords
 from coord_protocol.errors import Code, MarshallingError
-from coord_protocol.extensions import ChangeMembersRequest, CrdtRequest, RaiseSequenceRequest
+from coord_protocol.extensions.consistency import CrdtRequest
+from coord_protocol.extensions.operators import ChangeMembersRequest
+from coord_protocol.extensions.znodes import RaiseSequenceRequest
 from coord_protocol.frames import LENGTH, REPLY_HEADER
 from coord_protocol.jute import Record
 from coord_protocol.leases import AcquireLeaseRequest, LeaseResponse

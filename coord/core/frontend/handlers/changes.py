@@ -36,9 +36,9 @@ from coord.core.state.znodes.applications import find_first_zxid
 from coord.core.state.znodes.watches import Watches
 from coord.core.state.znodes.znode import ROOT, Znode
 from coord_protocol.errors import Code
-from coord_protocol.extensions import (
+from coord_protocol.extensions import LOCK_OUT_VERSION
+from coord_protocol.extensions.history import (
     DROPPED_ACL,
-    LOCK_OUT_VERSION,
     Actor,
     ChangeRecord,
     ChangesPage,

@@ -11,7 +11,7 @@ from coord.core.frontend.request import BODY, Caller, RequestRefused
 from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log.command_bodies import logged_acl
 from coord_protocol.errors import Code
-from coord_protocol.extensions import EndLeaseRequest
+from coord_protocol.extensions.operators import EndLeaseRequest
 from coord_protocol.leases import (
     AcquireLeaseRequest,
     CreateWithLeaseRequest,

@@ -13,7 +13,7 @@ from coord.core.limits import Limit
 from coord.core.state.machine import Machine
 from coord.core.state.znodes.acl import READ, permits
 from coord.core.state.znodes.quotas import LIMITS, QUOTA_PATH
-from coord_protocol.extensions import QuotaRecord, ReadQuotasRequest, ReadQuotasResponse
+from coord_protocol.extensions.quotas import QuotaRecord, ReadQuotasRequest, ReadQuotasResponse
 
 MAX_PAGE_QUOTAS: Final[Annotated[int, Limit(smallest=1)]] = 200
 """Number of quotas that one page checks: two or three milliseconds of work."""

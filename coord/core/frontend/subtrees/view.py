@@ -9,7 +9,7 @@ from coord.core.config import LARGEST_FRAME_BYTES
 from coord.core.frontend.pages import Page
 from coord.core.state.machine import Machine
 from coord.core.state.znodes.znode import Znode
-from coord_protocol.extensions import ChildrenPage
+from coord_protocol.extensions.children import ChildrenPage
 
 
 class View(Protocol):

@@ -12,7 +12,7 @@ from coord.core.raft import LogId
 from coord.core.replica.context import ReplicaContext
 from coord.core.replica.disk_requests import ChunkRead
 from coord_protocol.errors import Code
-from coord_protocol.extensions import ReadSnapshotRequest, ReadSnapshotResponse, SnapshotResponse
+from coord_protocol.extensions.operators import ReadSnapshotRequest, ReadSnapshotResponse, SnapshotResponse
 from coord_protocol.requests import OpCode
 
 

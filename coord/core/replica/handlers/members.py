@@ -23,7 +23,7 @@ from coord.core.state.log import commands
 from coord.core.state.outcomes import MembersRefusal, Outcome
 from coord.core.state.znodes.tree import CONFIG_PATH
 from coord_protocol.errors import Code
-from coord_protocol.extensions import ChangeMembersRequest, TransferLeadershipRequest
+from coord_protocol.extensions.operators import ChangeMembersRequest, TransferLeadershipRequest
 from coord_protocol.requests import ANY_VERSION, GetDataResponse, OpCode, ReconfigRequest
 
 

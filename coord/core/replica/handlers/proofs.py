@@ -17,7 +17,7 @@ from coord.core.raft.types import Index
 from coord.core.replica.context import ReplicaContext
 from coord.core.replica.disk_requests import ReadProof
 from coord_protocol.errors import Code
-from coord_protocol.extensions import LogProof, ProveRequest
+from coord_protocol.extensions.operators import LogProof, ProveRequest
 from coord_protocol.requests import OpCode
 
 MAX_WAITING: Final[Annotated[int, Limit(smallest=1)]] = 20

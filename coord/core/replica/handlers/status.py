@@ -8,7 +8,7 @@ from coord.core.frontend.request import Request
 from coord.core.frontend.visibility import Viewer
 from coord.core.state.machine import Machine
 from coord.core.status import ServerStatus, encode_json
-from coord_protocol.extensions import StatusResponse
+from coord_protocol.extensions.status import StatusResponse
 from coord_protocol.requests import OpCode
 
 

@@ -14,7 +14,7 @@ from coord.core.state.sessions.leases import Identification
 from coord.core.state.znodes.acl import OPEN, Acl
 from coord.core.state.znodes.indexes import AncestorAcls
 from coord.core.state.znodes.znode import NO_EXPIRY, Znode
-from coord_protocol.extensions import ZnodeVersion
+from coord_protocol.extensions.history import ZnodeVersion
 
 SEPARATOR: Final = "\0"
 """A character that no path contains."""

@@ -24,7 +24,7 @@ from coord.core.state.history.changes import SEPARATOR, Access, HistorySegment, 
 from coord.core.state.history.large_parts import LargeValue, long_acls, split_values, with_value
 from coord.core.state.history.last_acls import LastAcl
 from coord.core.state.znodes.acl import Acl, shared
-from coord_protocol.extensions import DROPPED_ACL
+from coord_protocol.extensions.history import DROPPED_ACL
 
 if sys.version_info >= (3, 14):
     from compression import zstd

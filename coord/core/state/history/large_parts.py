@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from coord.core.limits import Limit
 from coord.core.state.history.changes import Access, Data, HistorySegment, RecordedChange, Row
 from coord.core.state.znodes.acl import Acl, count_acl_memory
-from coord_protocol.extensions import DROPPED_ACL
+from coord_protocol.extensions.history import DROPPED_ACL
 
 MAX_SMALL_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 512
 """Length of the longest value that stays as long as its change. The names of holders are shorter."""

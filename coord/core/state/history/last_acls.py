@@ -14,7 +14,7 @@ from sortedcontainers import SortedList
 
 from coord.core.limits import Limit
 from coord.core.state.znodes.acl import Acl, count_acl_memory
-from coord_protocol.extensions import DROPPED_ACL
+from coord_protocol.extensions.history import DROPPED_ACL
 
 MAX_LAST_ACL_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 32 * 1024 * 1024
 """Memory limit for the entries: about 50,000 deleted znodes whose ACLs were replaced."""

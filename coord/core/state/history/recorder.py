@@ -11,7 +11,7 @@ from coord.core.state.sessions.leases import EndReason, Lease, Leases, Session
 from coord.core.state.znodes.acl import OPEN
 from coord.core.state.znodes.tree import Tree
 from coord.core.state.znodes.znode import Znode
-from coord_protocol.extensions import DeletionReason
+from coord_protocol.extensions.history import DeletionReason
 from coord_protocol.records import EventType
 
 # Plain numbers, because reading a member of an Enum, and encoding it, each take as long as a function call.

@@ -7,7 +7,7 @@ from coord.core.state.log.command_bodies import AcquireLease, Body, OnLease
 from coord.core.state.log.commands import BodyDecoders, decode_operations, path_of
 from coord.core.state.outcomes import Claimed, Created, MultiDone, MultiFailed, Outcome
 from coord.core.state.znodes.znode import Znode
-from coord_protocol.extensions import AddResponse
+from coord_protocol.extensions.znodes import AddResponse
 from coord_protocol.frames import LENGTH
 from coord_protocol.leases import MAX_REPLY_NAME_LENGTH, LeaseResponse
 from coord_protocol.multi import END, encode_multi_failure, encode_result

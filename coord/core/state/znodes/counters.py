@@ -8,7 +8,7 @@ from coord.core.state.znodes.system import is_system_path
 from coord.core.state.znodes.transaction import Transaction
 from coord.core.state.znodes.znode import ROOT
 from coord_protocol.errors import Code
-from coord_protocol.extensions import MAX_NUMBER_LENGTH, UNSPECIFIED_TTL
+from coord_protocol.extensions.znodes import MAX_NUMBER_LENGTH, UNSPECIFIED_TTL
 from coord_protocol.paths import parent_of
 from coord_protocol.requests import ANY_VERSION
 

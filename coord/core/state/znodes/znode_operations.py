@@ -44,7 +44,7 @@ from coord.core.state.znodes.znode import (
     wrap32,
 )
 from coord_protocol.errors import Code
-from coord_protocol.extensions import ANY_ZXID
+from coord_protocol.extensions.znodes import ANY_ZXID
 from coord_protocol.paths import MAX_DEPTH, MAX_SEQUENCE, is_valid_path, join, parent_of, with_sequence
 from coord_protocol.queues import ITEM_MARK
 from coord_protocol.records import INHERITED_ACL

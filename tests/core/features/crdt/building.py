@@ -3,7 +3,7 @@
 from coord.core.state.log.feature_levels import LATEST_FEATURE_LEVEL
 from coord.core.state.subtrees.crdt.delta import Addition, Additions, Delta, DeltaChanges, DeltaId
 from coord.core.state.subtrees.crdt.entries import Sum
-from coord_protocol.extensions import CrdtRequest
+from coord_protocol.extensions.consistency import CrdtRequest
 from coord_protocol.policies import POLICY_PATH, DataType
 from tests.core.state import make
 from tests.core.state.world import HERE, MachineWorld

@@ -4,7 +4,8 @@ from itertools import count
 
 from coord.core.features.crdt.backend import _CLIENT_ID
 from coord_protocol.errors import Code
-from coord_protocol.extensions import EXTENSIONS_VERSION, CrdtRequest, CrdtResponse
+from coord_protocol.extensions import EXTENSIONS_VERSION
+from coord_protocol.extensions.consistency import CrdtRequest, CrdtResponse
 from coord_protocol.numbering import FIRST_NUMBERED_XID, TRAILER, WriteNumber
 from coord_protocol.requests import OpCode
 from tests.core.crdt_subtrees import ADD_ONE, crdt_world, heal_partition, read_merged_values

@@ -13,7 +13,7 @@ from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log import commands
 from coord.core.state.subtrees.crdt.delta import DeltaId
 from coord_protocol.errors import Code
-from coord_protocol.extensions import ChangeMembersRequest
+from coord_protocol.extensions.operators import ChangeMembersRequest
 from coord_protocol.policies import policy_path
 from coord_protocol.requests import ANY_VERSION, OpCode
 from tests.core.crdt_subtrees import crdt_world, read, read_merged_values, write

@@ -9,7 +9,8 @@ from coord.core.state.subtrees.crdt.delta import Delta, DeltaId
 from coord.core.state.subtrees.crdt.entries import Element
 from coord.core.state.znodes.acl import CREATE, OPEN, READ
 from coord_protocol.errors import Code
-from coord_protocol.extensions import EXTENSIONS_VERSION, CrdtResponse
+from coord_protocol.extensions import EXTENSIONS_VERSION
+from coord_protocol.extensions.consistency import CrdtResponse
 from coord_protocol.numbering import FIRST_NUMBERED_XID, TRAILER, WriteNumber
 from coord_protocol.policies import DataType
 from coord_protocol.records import ACL

@@ -18,7 +18,7 @@ from coord.core.state.history.large_parts import MAX_SMALL_BYTES, drop_large_par
 from coord.core.state.history.last_acls import LastAcl, LastAcls, hash_path
 from coord.core.state.history.path_filter import MAX_KEYS, SECRET_BYTES, build_filter, may_have
 from coord.core.state.znodes.acl import CLOSED, OPEN, Acl
-from coord_protocol.extensions import DROPPED_ACL
+from coord_protocol.extensions.history import DROPPED_ACL
 from coord_protocol.records import ACL, EventType, Permission
 
 CLUSTER = 7
