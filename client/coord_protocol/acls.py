@@ -1,14 +1,32 @@
 """The rules that derive one ACL from another, and that compare two ACLs. The servers apply them, and so does a client
-whose server is too old for them."""
+whose server is too old for them. This module also has the letters in which an ACL's permissions are written."""
 
 from collections.abc import Sequence
 from typing import Final
 
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE, Permission
 
+PERMISSION_LETTERS: Final = {
+    "c": int(Permission.CREATE),
+    "d": int(Permission.DELETE),
+    "r": int(Permission.READ),
+    "w": int(Permission.WRITE),
+    "a": int(Permission.ADMIN),
+}
+"""Permission bit for each letter, in the order of ZooKeeper's shell."""
+
 _ALL: Final = int(Permission.ALL)
 _MANAGES_CHILDREN: Final = int(Permission.CREATE | Permission.DELETE)
 _ANYONE: Final = ("world", "anyone")
+
+
+def format_permissions(permissions: int) -> str:
+    """Return the letters for the permissions of an ACL entry.
+
+    >>> format_permissions(Permission.ALL), format_permissions(Permission.READ | Permission.WRITE)
+    ('cdrwa', 'rw')
+    """
+    return "".join(letter for letter, bit in PERMISSION_LETTERS.items() if permissions & bit)
 
 
 def derive_child_acl(parent: Sequence[ACL]) -> tuple[ACL, ...]:

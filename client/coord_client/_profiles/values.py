@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from coord_client._session.connecting.sasl import check_login
+from coord_protocol.acls import PERMISSION_LETTERS, format_permissions
 from coord_protocol.address import parse_hosts
 from coord_protocol.records import ACL
 from coord_protocol.requests import SASL_SCHEMES
@@ -14,9 +15,6 @@ from coord_protocol.requests import SASL_SCHEMES
 TLS_FILE_KEYS: Final = ("tls_ca", "tls_cert", "tls_key")
 LIST_KEYS: Final = ("auth", "default_acl")
 KEYS: Final = ("servers", *LIST_KEYS, *TLS_FILE_KEYS)
-
-LETTERS: Final = {"c": 4, "d": 8, "r": 1, "w": 2, "a": 16}
-"""Permission bit for each letter: create, delete, read, write, administer."""
 
 _USER_AND_HASH: Final = re.compile(r"[^:]*:[A-Za-z0-9+/]{27}=")
 """Matches USER:HASH, where HASH is a SHA-1 hash in base64. An ACL with a plain password in place of the hash would lock
@@ -43,7 +41,7 @@ def parse_acl(text: str) -> ACL:
 
     permissions = 0
     for letter in letters:
-        permissions |= LETTERS[letter]
+        permissions |= PERMISSION_LETTERS[letter]
     return ACL(permissions, scheme, name)
 
 
@@ -53,11 +51,7 @@ def format_acl(acl: ACL) -> str:
     >>> format_acl(ACL(31, "world", "anyone")), format_acl(ACL(3, "ip", "10.0.0.0/8"))
     ('world:anyone:cdrwa', 'ip:10.0.0.0/8:rw')
     """
-    return f"{acl.scheme}:{acl.id}:{format_permissions(acl)}"
-
-
-def format_permissions(acl: ACL) -> str:
-    return "".join(letter for letter, bit in LETTERS.items() if acl.perms & bit)
+    return f"{acl.scheme}:{acl.id}:{format_permissions(acl.perms)}"
 
 
 def split_acl(text: str) -> list[str]:

@@ -6,6 +6,8 @@ from typing import Final, TypeVar
 
 import anyio
 
+from coord_protocol.exception_groups import raising_first_error
+
 T = TypeVar("T")
 
 MAX_CONCURRENT: Final = 256  # calls; enough to fill large packets, without flooding a server
@@ -22,9 +24,7 @@ async def for_each(items: Iterable[T], work: Callable[[T], Awaitable[None]]) -> 
         for item in chain([first_item], remaining):
             await work(item)
 
-    try:
+    with raising_first_error():
         async with anyio.create_task_group() as tasks:
             for item in islice(remaining, MAX_CONCURRENT):  # a task for each of a million items would take gigabytes
                 tasks.start_soon(run_worker, item)
-    except ExceptionGroup as group:
-        raise group.exceptions[0] from None

@@ -7,12 +7,13 @@ import click
 
 from coord.cli.common.parameters import Parsed
 from coord_client import ACL
-from coord_client._profiles.values import format_permissions, parse_acl, split_acl
+from coord_client._profiles.values import parse_acl, split_acl
+from coord_protocol.acls import format_permissions
 
 
 def acl_documents(acls: Iterable[ACL]) -> list[dict[str, str]]:
     """Return ACL entries in the form that `--json` prints, with `permissions` as letters."""
-    return [{"scheme": acl.scheme, "id": acl.id, "permissions": format_permissions(acl)} for acl in acls]
+    return [{"scheme": acl.scheme, "id": acl.id, "permissions": format_permissions(acl.perms)} for acl in acls]
 
 
 class _AclEntry(Parsed[ACL]):

@@ -29,6 +29,7 @@ from coord_client.renewal import Renewable
 from coord_protocol.address import Address, parse_hosts
 from coord_protocol.dns import LOOK_UP_TIMEOUT
 from coord_protocol.errors import AuthFailed, CoordError, OperationTimeout
+from coord_protocol.exception_groups import raising_first_error
 from coord_protocol.printable import printable
 from coord_protocol.requests import SASL_SCHEMES
 
@@ -257,13 +258,11 @@ class ClusterOptions:
                 lines = await self._describe_trouble(client, only_outages=only_outages)
             click.echo("waiting: " + "\n".join(map(printable, lines)), err=True)
 
-        try:
+        with raising_first_error():
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(report)
                 yield
                 tasks.cancel_scope.cancel()
-        except ExceptionGroup as group:
-            raise group.exceptions[0] from None
 
     async def _describe_trouble(self, client: Client, *, only_outages: bool) -> list[str]:
         """Return the lines that `reporting_trouble` prints, or no lines if there is nothing to report."""

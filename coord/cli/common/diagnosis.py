@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from coord.cli.common.formatting import format_members
 from coord.cli.common.survey import find_clone_problem
 from coord.core.status import Part, Role, ServerStatus
 from coord.server.peers.handshake import AuthFailure
@@ -230,16 +231,16 @@ class _Cluster:
     def advise_on_disks(self) -> Iterator[str]:
         """Yield the remedies for disks that are full or hang."""
         if self.full:
-            names = _format_members(self.full)
+            names = format_members(self.full)
             yield f"the disk of {names} is full: delete znodes or other files, or enlarge the volume"
         if self.hung:
-            yield f"the disk of {_format_members(self.hung)} hangs: check the volume, and stop no other member"
+            yield f"the disk of {format_members(self.hung)} hangs: check the volume, and stop no other member"
 
     def describe_votes(self) -> Iterator[str]:
         """Yield the reasons why the number of running servers is not the number of votes."""
         new, former = self.voter_sets
         if new != former:
-            majorities = f"a majority of {_format_members(former)}, and of {_format_members(new)}"
+            majorities = f"a majority of {format_members(former)}, and of {format_members(new)}"
             yield f"the voters are being changed: a quorum is {majorities}"
         for number in sorted(self.newest.members.keys() - self.voters):
             yield f"member {number} is a learner: it has no vote, and is not counted"
@@ -254,14 +255,14 @@ def _diagnose_with_leader(cluster: _Cluster) -> Diagnosis:
 
     remedies = []
     if stopped := cluster.voters - cluster.running:
-        names = _format_members(stopped)
+        names = format_members(stopped)
         remedies.append(f"start {names}; `coord member replace` replaces a member that is permanently lost")
     if partitioned := (cluster.voters & cluster.running) - following:
-        names = _format_members(partitioned)
+        names = format_members(partitioned)
         remedies.append(f"the leader does not hear from {names}: check the network, the process and its log")
     remedies += cluster.advise_on_disks()
     if cluster.recovering:
-        remedies.append(f"stop no other member until the leader has restored {_format_members(cluster.recovering)}")
+        remedies.append(f"stop no other member until the leader has restored {format_members(cluster.recovering)}")
 
     if cluster.spare_votes(cluster.voters - cluster.full) < 0:
         outlook = "writes that need space are refused"
@@ -300,7 +301,7 @@ def _advise_on_election(cluster: _Cluster) -> list[str]:
     intact = cluster.running - cluster.recovering
     is_new_cluster = not any(status.last_index for status in statuses)
     if stopped and is_new_cluster:
-        remedies.append(f"start {_format_members(stopped)}: founding a cluster needs all initial members")
+        remedies.append(f"start {format_members(stopped)}: founding a cluster needs all initial members")
         remedies.append("in a new cluster, give each member the same --members, and its own --id")
     elif stopped and cluster.spare_votes(intact) < 0:
         remedies.append(_advise_on_starting(cluster, stopped))
@@ -323,20 +324,10 @@ def _advise_on_starting(cluster: _Cluster, stopped: set[int]) -> str:
     are_interchangeable = not cluster.recovering and not cluster.newest.outgoing_voters
     verb = "resume or restart" if stopped & cluster.linked else "start"  # a frozen process still holds its ports
     if are_interchangeable and 0 < missing_votes < len(stopped):
-        return f"{verb} at least {missing_votes} of {_format_members(stopped)}"
-    return f"{verb} {_format_members(stopped)}"
+        return f"{verb} at least {missing_votes} of {format_members(stopped)}"
+    return f"{verb} {format_members(stopped)}"
 
 
 def _spare_votes(voters: set[int], members: Collection[int]) -> int:
     quorum_size = len(voters) // 2 + 1
     return len(voters.intersection(members)) - quorum_size
-
-
-def _format_members(members: Iterable[int]) -> str:
-    """Return the members as words.
-
-    >>> _format_members([2]), _format_members([5, 2, 3])
-    ('member 2', 'members 2, 3 and 5')
-    """
-    *others, last = map(str, sorted(members))
-    return f"members {', '.join(others)} and {last}" if others else f"member {last}"

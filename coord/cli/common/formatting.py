@@ -1,4 +1,6 @@
-"""Short formats for numbers and times."""
+"""Short formats for numbers, times and lists of members."""
+
+from collections.abc import Sequence
 
 
 def count(number: int) -> str:
@@ -72,3 +74,14 @@ def rate(per_second: float | None) -> str:
     if per_second < 1_000_000:
         return f"{per_second / 1000:.1f}k"
     return f"{per_second / 1_000_000:.1f}M"
+
+
+def format_members(members: set[int] | Sequence[int], last_separator: str = " and ") -> str:
+    """Name one or more members. A sequence keeps its order, and a set is sorted.
+
+    >>> format_members([2]), format_members({5, 2, 3}), format_members([3, 2], last_separator=", ")
+    ('member 2', 'members 2, 3 and 5', 'members 3, 2')
+    """
+    ordered = sorted(members) if isinstance(members, set) else members
+    *others, last = map(str, ordered)
+    return f"members {', '.join(others)}{last_separator}{last}" if others else f"member {last}"

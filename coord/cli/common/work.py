@@ -5,11 +5,12 @@ from concurrent.futures import wait
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from coord.admin.operators import as_operator
-from coord.cli.common.exit_codes import ExitCode, Failure, first_leaf
+from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.suggestions import find_similar_path
 from coord.platform.unix_tool import SIGNAL_CHECK_INTERVAL
 from coord_client import Client
 from coord_protocol.errors import CoordError, NoNode
+from coord_protocol.exception_groups import first_leaf
 
 if TYPE_CHECKING:
     from anyio.from_thread import BlockingPortal

@@ -6,9 +6,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from coord.cli.common.exit_codes import ExitCode, Failure, first_leaf
+from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.platform.files import NO_ROOM
 from coord.server.storage.wal import SEGMENT_BYTES
+from coord_protocol.exception_groups import first_leaf
 
 
 @contextmanager

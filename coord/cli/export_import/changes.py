@@ -10,7 +10,8 @@ from coord.cli.export_import.document import Content, tree_order
 from coord.cli.export_import.stored_znodes import StoredZnode
 from coord.core.state.queues.due_times import OFFSET_STEP_MS
 from coord_client import ACL
-from coord_client._profiles.values import LETTERS, format_acl
+from coord_client._profiles.values import format_acl
+from coord_protocol.acls import PERMISSION_LETTERS
 from coord_protocol.paths import parent_of
 
 
@@ -105,7 +106,12 @@ class Difference(NamedTuple):
 
 def _expand_permissions(acl: Sequence[ACL]) -> set[tuple[str, str, str]]:
     """Return one (scheme, id, letter) for each single permission that the ACL grants."""
-    return {(entry.scheme, entry.id, letter) for entry in acl for letter, bit in LETTERS.items() if entry.perms & bit}
+    return {
+        (entry.scheme, entry.id, letter)
+        for entry in acl
+        for letter, bit in PERMISSION_LETTERS.items()
+        if entry.perms & bit
+    }
 
 
 def find_changes(

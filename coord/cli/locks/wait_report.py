@@ -10,6 +10,7 @@ import trio
 from coord.cli.common.formatting import duration
 from coord_client import Contender, Lock
 from coord_protocol.errors import CoordError
+from coord_protocol.exception_groups import raising_first_error
 
 REPORT_DELAY: Final = 2.0  # seconds; a shorter wait costs no request
 MAX_NAMED_HOLDERS: Final = 3  # a lock can have thousands of readers
@@ -29,13 +30,11 @@ async def reporting_holders(lock: Lock) -> AsyncIterator[trio.CancelScope]:
                 holders = []
             click.echo(f"{lock.path}: waiting for the lock, held by {_describe_holders(holders)}", err=True)
 
-    try:
+    with raising_first_error():
         async with trio.open_nursery() as nursery:
             nursery.start_soon(report)
             yield scope
             scope.cancel()
-    except ExceptionGroup as group:
-        raise group.exceptions[0] from None
 
 
 def _describe_holders(holders: Sequence[Contender]) -> str:

@@ -8,7 +8,6 @@ import click
 from coord.backup.survivors import Survivor, losses
 from coord.cli.recovery.bootstrap import policy_warnings
 from coord.core.features.crdt.deltas import unmerged_paths
-from coord.core.raft.types import MemberId
 from coord.core.state.machine import Machine
 from coord_protocol.printable import printable
 
@@ -25,8 +24,9 @@ def report_losses(survivors: Sequence[Survivor], best: Survivor, machine: Machin
 
     last_entry_time = datetime.fromtimestamp(machine.time_ms / 1000, UTC).isoformat(sep=" ", timespec="seconds")
     click.echo(f"{best.directory} is the most up-to-date. Its last entry is from {last_entry_time}.", err=True)
-    missing = _format_members(lost.missing) or "none"
-    click.echo(f"Members were {_format_members(lost.members)}; missing or incomplete: {missing}.", err=True)
+    members = ", ".join(map(str, lost.members))
+    missing = ", ".join(map(str, lost.missing)) or "none"
+    click.echo(f"Members were {members}; missing or incomplete: {missing}.", err=True)
 
     warnings = policy_warnings(machine)
     for survivor in survivors:
@@ -73,7 +73,3 @@ def _conclude_for_cluster(*, has_majority: bool, may_have_unmerged_writes: bool)
         "These directories are a majority, so the old cluster could also continue with these members. "
         "If it does, the new cluster is a separate copy."
     )
-
-
-def _format_members(members: Sequence[MemberId]) -> str:
-    return ", ".join(map(str, members))

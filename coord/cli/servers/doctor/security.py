@@ -3,6 +3,7 @@
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
+from coord.cli.common.formatting import format_members
 from coord.cli.servers.doctor.findings import Finding, ok, warn
 from coord.core.status import ServerStatus, SettingWarning
 
@@ -28,7 +29,8 @@ def _report_unsafe_settings(statuses: Sequence[ServerStatus]) -> Iterator[Findin
             members_by_warning[warning].append(status.member)
 
     for warning, members in members_by_warning.items():
-        yield warn("security", f"{_format_members(members)}: {warning.text}", warning.remedy)
+        names = format_members(members, last_separator=", ")
+        yield warn("security", f"{names}: {warning.text}", warning.remedy)
 
 
 def _report_differences(statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
@@ -40,7 +42,10 @@ def _report_differences(statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
 
     for name, members_by_value in values_by_setting.items():
         if len(members_by_value) > 1:
-            listed = "; ".join(f"{value} at {_format_members(members)}" for value, members in members_by_value.items())
+            listed = "; ".join(
+                f"{value} at {format_members(members, last_separator=', ')}"
+                for value, members in members_by_value.items()
+            )
             remedy = "give all members the same value, because a client can choose the member with the least protection"
             yield warn("security", f"the members differ in {name}: {listed}", remedy)
 
@@ -48,8 +53,3 @@ def _report_differences(statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
 def is_trial(statuses: Sequence[ServerStatus]) -> bool:
     """Return whether the statuses come from a single server on loopback, which needs no protection."""
     return bool(statuses) and all(status.security.is_trial for status in statuses)
-
-
-def _format_members(members: Sequence[int]) -> str:
-    noun = "members" if len(members) > 1 else "member"
-    return f"{noun} {', '.join(map(str, members))}"

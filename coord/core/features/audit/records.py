@@ -16,6 +16,7 @@ from coord.core.frontend.operations import OPERATIONS, Kind
 from coord.core.frontend.request import BODY
 from coord.core.state.sessions.leases import EndedLease
 from coord.core.state.znodes.acl import Identity, is_admissible, without_passwords
+from coord_protocol.acls import format_permissions
 from coord_protocol.errors import Code, MarshallingError
 from coord_protocol.extensions.consistency import CrdtRequest
 from coord_protocol.extensions.operators import ChangeMembersRequest
@@ -27,7 +28,7 @@ from coord_protocol.locks import LockStatusResponse
 from coord_protocol.multi import iterate_multi_request, iterate_multi_response
 from coord_protocol.paths import MAX_PATH_LENGTH, parent_of
 from coord_protocol.queues import ClaimResponse, Settlement, SettleRequest
-from coord_protocol.records import ACL, INHERITED_ACL, Permission
+from coord_protocol.records import ACL, INHERITED_ACL
 from coord_protocol.requests import CreateMode, CreateResponse, ErrorResponse, OpCode
 
 Fields = dict[str, Any]
@@ -61,7 +62,6 @@ _NAMES[OpCode.CRDT] = "crdt_write"
 _RESULTS: Final = {int(code): code.name.lower() for code in Code}
 _MODES: Final = {int(mode): mode.name.lower() for mode in CreateMode}
 _SETTLEMENTS: Final = {int(how): how.name.lower() for how in Settlement}
-_LETTERS: Final = {int(Permission[name]): name[0].lower() for name in ("CREATE", "DELETE", "READ", "WRITE", "ADMIN")}
 
 
 class AuditedRequest(msgspec.Struct, frozen=True, gc=False):
@@ -242,7 +242,7 @@ def _format_acl(acl: Sequence[ACL]) -> list[str]:
     """Return the ACL's entries as text for the audit log. Return no entries for an invalid ACL, because it may have a
     password in any place."""
     entries = without_passwords(acl) if is_admissible(acl) or acl == INHERITED_ACL else ()
-    return [f"{_user(scheme, id_, len(entries))}:{_format_permissions(perms)}" for perms, scheme, id_ in entries]
+    return [f"{_user(scheme, id_, len(entries))}:{format_permissions(perms)}" for perms, scheme, id_ in entries]
 
 
 def _user(scheme: str, id_: str, count: int) -> str:
@@ -268,7 +268,3 @@ def _shorten(name: str, max_bytes: int) -> str:
 def _truncate(value: Any) -> Any:
     """Return the value of an argument. A text is truncated if it is longer than any valid path."""
     return value[:MAX_PATH_LENGTH] + "..." if isinstance(value, str) and len(value) > MAX_PATH_LENGTH else value
-
-
-def _format_permissions(permissions: int) -> str:
-    return "".join(letter for bit, letter in _LETTERS.items() if permissions & bit)

@@ -21,6 +21,7 @@ from trio.lowlevel import Task
 
 from coord.testing.sim.timing.clock import Timeline
 from coord.testing.sim.violation import Violation
+from coord_protocol.exception_groups import first_leaf
 
 MAX_ROUNDS: Final = 200_000
 """Number of rounds without a moment in which all tasks wait, after which a simulation fails: some real seconds."""
@@ -141,10 +142,7 @@ class Scheduler(trio.abc.Clock):
         try:
             await function(*arguments)
         except Exception as error:
-            first = error
-            while isinstance(first, ExceptionGroup):
-                first = first.exceptions[0]
-            self.fail(first)
+            self.fail(first_leaf(error))
 
     def fail(self, error: BaseException) -> None:
         """End the simulation. `virtual_time` raises the first error."""
