@@ -1,13 +1,8 @@
 """The timers of a znode, which are its TTL and its delay, and the requests with which a copy keeps them."""
 
-from typing import Final
-
 from coord_protocol.extensions.history import HistoryPage
 from coord_protocol.jute import Record, boolean, buffer, int32, int64, pathname
 from coord_protocol.records import AclsField, StatField
-
-TIMERS_VERSION: Final = 1002
-"""The version of the extensions from which servers know the requests of this module."""
 
 
 class Timers(Record):

@@ -80,6 +80,8 @@ from coord_protocol.requests import OpCode
 
 FIRST_EXTENSIONS_VERSION: Final = 1000
 """The version of the first release. Lower numbers belong to other protocols, such as that of ClickHouse Keeper."""
+
+# A version has one name for each of its features, so that a comparison says what it tests.
 GAPS_VERSION: Final = 1001
 """The version from which the handshake can end with `ConnectGaps`."""
 COUNTER_TTL_VERSION: Final = 1002
@@ -88,6 +90,8 @@ LOCK_OUT_VERSION: Final = 1002
 """The version from which readChanges fails at a change that a former ACL of the request's znode has hidden."""
 PROTECTION_VERSION: Final = 1002
 """The version that adds `INHERITED_ACL` and putProtected."""
+TIMERS_VERSION: Final = 1002
+"""The version that adds getZnode, readHistory2 and setDue."""
 EXTENSIONS_VERSION: Final = 1002
 """The newest version that this release speaks. A release that adds an opcode or a value of an enum increases it."""
 STATUS_ONLY_VERSION: Final = -EXTENSIONS_VERSION

@@ -11,9 +11,10 @@ from coord_client._runtime.concurrency import for_each
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
 from coord_protocol.errors import ApiError, Code, NoNode
+from coord_protocol.extensions import TIMERS_VERSION
 from coord_protocol.paths import join, split
 from coord_protocol.queues import is_item_name
-from coord_protocol.timers import TIMERS_VERSION, Timers
+from coord_protocol.timers import Timers
 
 TimerTable = dict[tuple[str, int], Timers]
 """Timers by the path and the `czxid` of their znode. A missing entry means that they are unknown."""
