@@ -1,7 +1,6 @@
 """The timers of a znode, which are its TTL and its delay, and the requests with which a copy keeps them."""
 
-from coord_protocol.extensions.history import HistoryPage
-from coord_protocol.jute import Record, boolean, buffer, int32, int64, pathname
+from coord_protocol.jute import Record, boolean, buffer, int64, pathname
 from coord_protocol.records import AclsField, StatField
 
 
@@ -30,23 +29,6 @@ class GetZnodeResponse(Record):
     stat: StatField
     acl: AclsField
     timers: Timers
-
-
-class OldTimers(Record):
-    """The `timers` of a znode before a change. `index` is the position of that change among the changes of a page."""
-
-    index: int32
-    timers: Timers
-
-
-class HistoryPage2(Record):
-    """A `page` of past changes, and the old timers of each znode that a change has deleted or given another TTL.
-
-    `old_timers` lacks the changes before the cluster's feature level 3, which did not record them.
-    """
-
-    page: HistoryPage
-    old_timers: list[OldTimers]
 
 
 class SetDueRequest(Record):

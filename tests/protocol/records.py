@@ -3,9 +3,10 @@
 from collections.abc import Iterable
 from typing import Final
 
+from coord_protocol.extensions.changes import ReadChangesRequest
 from coord_protocol.extensions.children import ChildrenPageRequest, ReadChildrenRequest
 from coord_protocol.extensions.consistency import CrdtRequest, FreshnessRequest
-from coord_protocol.extensions.history import EraseHistoryRequest, ReadChangesRequest, ReadHistoryRequest
+from coord_protocol.extensions.history import EraseHistoryRequest, ReadHistoryRequest
 from coord_protocol.extensions.operators import (
     ChangeMembersRequest,
     EndLeaseRequest,

@@ -26,7 +26,7 @@ from coord_client._runtime.streams import Stream
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
 from coord_client._session.watches import Watch, end_early
-from coord_protocol.extensions.history import ChangeRecord, ChangesPage, ReadChangesRequest
+from coord_protocol.extensions.changes import ChangeRecord, ChangesPage, ReadChangesRequest
 from coord_protocol.records import EventType, Stat
 from coord_protocol.requests import OpCode
 

@@ -55,7 +55,8 @@ This module has the versions and their negotiation. The records are in these mod
     children     childrenPage, readChildren
     quotas       readQuotas
     znodes       raiseSequence, checkChildren, ensurePath, putTTL, putProtected, getTTL, getTTL2, add, addWithTTL
-    history      readChanges, readHistory, eraseHistory
+    changes      readChanges
+    history      readHistory, readHistory2, eraseHistory
     operators    endLease, snapshot, readSnapshot, changeMembers, transferLeadership, prove
     consistency  crdt, freshness
     failures     the details that follow an error code
@@ -63,7 +64,7 @@ This module has the versions and their negotiation. The records are in these mod
 The other records are in `coord_protocol`, beside their rules. The records of recall are in `numbering.py`, the records
 of claim, settle, createDelayed and listItems are in `queues.py`, and the records of contend, lockStatus and
 firstContender are in `locks.py`. The records with which a client holds a lease are in `leases.py`, and those of
-getZnode, readHistory2 and setDue are in `timers.py`.
+getZnode and setDue are in `timers.py`.
 
 From version 1002 on, the field `acl` of a request may have the single entry (31, "inheritance", ""). The servers then
 derive the znode's ACL from the ACL of its parent, as `INHERITED_ACL` describes.

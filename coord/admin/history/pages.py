@@ -22,13 +22,13 @@ from coord_protocol.extensions.history import (
     DROPPED_ACL,
     DeletionReason,
     HistoryPage,
+    HistoryPage2,
     HistoryRecord,
     HistoryScope,
     ReadHistoryRequest,
 )
 from coord_protocol.records import EventType
 from coord_protocol.requests import OpCode
-from coord_protocol.timers import HistoryPage2
 
 ALL_DATA: Final = -1
 

@@ -14,7 +14,7 @@ from coord_client.recipes.replicated._moment import Moment
 from coord_client.sync import Client, Leadership, Partition, _loop, _threads, connect
 from coord_client.sync._portal import Call, Portal
 from coord_client.sync._process import get_portal
-from coord_protocol.extensions.history import ChangeRecord
+from coord_protocol.extensions.changes import ChangeRecord
 from tests.line_count import lines_of
 from tests.waiting import WAIT_TIMEOUT, wait_until
 

@@ -9,14 +9,14 @@ from coord.core.state.log.feature_levels import TIMERS_LEVEL
 from coord.core.state.queues.due_times import find_due_time
 from coord.core.state.znodes.acl import OPEN
 from coord_protocol.errors import Code
-from coord_protocol.extensions.history import HistoryScope, ReadHistoryRequest
+from coord_protocol.extensions.history import HistoryPage2, HistoryScope, ReadHistoryRequest
 from coord_protocol.extensions.znodes import PutTTLRequest
 from coord_protocol.jute import Record
 from coord_protocol.multi import decode_multi_response, find_failure
 from coord_protocol.queues import ClaimResponse, CreateDelayedRequest, Settlement, SettleRequest
 from coord_protocol.records import ACL, Permission
 from coord_protocol.requests import CreateMode, DeleteRequest, OpCode
-from coord_protocol.timers import GetZnodeRequest, GetZnodeResponse, HistoryPage2, SetDueRequest, Timers
+from coord_protocol.timers import GetZnodeRequest, GetZnodeResponse, SetDueRequest, Timers
 from tests.core.sdk_requests import claiming, ensuring, multi, putting
 from tests.core.state.history.reading import User, end_file, small_world
 from tests.core.world import World

@@ -12,18 +12,30 @@ from coord.core.frontend.operations import OPERATIONS, Kind
 from coord_protocol import jute, leases, locks, multi, numbering, queues, requests, timers
 from coord_protocol import records as values
 from coord_protocol.errors import Code, error_for
-from coord_protocol.extensions import children, consistency, failures, handshake, history, operators, quotas, znodes
+from coord_protocol.extensions import (
+    changes,
+    children,
+    consistency,
+    failures,
+    handshake,
+    history,
+    operators,
+    quotas,
+    znodes,
+)
 from coord_protocol.extensions import status as status_records
 from coord_protocol.requests import OpCode
 from tests.docs.reference.markdown import docstrings, link, paragraphs, prose, table
 
 MODULES: Final = (
-    *(status_records, children, quotas, handshake, znodes, history, operators, consistency, failures),
+    *(status_records, children, quotas, handshake, znodes, changes, history, operators, consistency, failures),
     *(numbering, queues, locks, leases, timers),
 )
 LISTED_AFTER: Final = {
-    history.ReadChangesRequest: handshake.ConnectGaps,
+    changes.ReadChangesRequest: handshake.ConnectGaps,
     handshake.SessionName: history.EraseHistoryRequest,
+    history.OldTimers: timers.GetZnodeResponse,
+    history.HistoryPage2: history.OldTimers,
 }
 """The records that the page does not list in the order of their modules, each with the record before it."""
 
@@ -41,9 +53,9 @@ REPLIES: Final = {
     OpCode.RENEW_LEASE: leases.LeaseResponse,
     OpCode.TAKE_OVER_LEASE: leases.LeaseResponse,
     OpCode.LEASE_INFO: status_records.LeaseInfo,
-    OpCode.READ_CHANGES: history.ChangesPage,
+    OpCode.READ_CHANGES: changes.ChangesPage,
     OpCode.READ_HISTORY: history.HistoryPage,
-    OpCode.READ_HISTORY2: timers.HistoryPage2,
+    OpCode.READ_HISTORY2: history.HistoryPage2,
     OpCode.PROVE: operators.LogProof,
     OpCode.FRESHNESS: consistency.Freshness,
     OpCode.CHILDREN_PAGE: children.ChildrenPage,

@@ -18,7 +18,7 @@ from coord_client.recipes.replicated._draft import Attempt, RecordView
 from coord_client.recipes.replicated._moment import Moment
 from coord_client.recipes.replicated._replica import MappingReplica
 from coord_protocol.errors import NodeExists
-from coord_protocol.extensions.history import ChangeRecord
+from coord_protocol.extensions.changes import ChangeRecord
 from coord_protocol.extensions.znodes import ANY_ZXID
 from tests.sim import scenarios
 from tests.sim.bugs.registry import bug

@@ -20,9 +20,9 @@ from coord.core.state.znodes.znode import Znode
 from coord_client._operations.changes import HistoryCursor, TransactionReader
 from coord_client._session.request import Request
 from coord_client._session.watches import Watch, Watches
-from coord_protocol.extensions.history import ChangeRecord
+from coord_protocol.extensions.changes import ChangeRecord
+from coord_protocol.extensions.history import HistoryPage2
 from coord_protocol.records import EventType
-from coord_protocol.timers import HistoryPage2
 from tests.sim import scenarios
 from tests.sim.bugs.registry import bug
 from tests.sim.programs.past import BY_TIME

@@ -11,8 +11,8 @@ from coord_client._runtime.logs import log
 from coord_client.recipes.replicated._keys import unescape
 from coord_client.recipes.replicated._record_type import RecordType
 from coord_protocol.errors import NoAuth
+from coord_protocol.extensions.changes import ChangeRecord
 from coord_protocol.extensions.children import HIDDEN_MZXID
-from coord_protocol.extensions.history import ChangeRecord
 from coord_protocol.paths import join
 from coord_protocol.records import EventType
 

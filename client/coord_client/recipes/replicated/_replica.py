@@ -33,8 +33,8 @@ from coord_protocol.errors import (
     NoNode,
     SessionExpired,
 )
+from coord_protocol.extensions.changes import ChangeRecord, ChangesPage
 from coord_protocol.extensions.children import HIDDEN_MZXID, ChildrenData, ReadChildrenRequest
-from coord_protocol.extensions.history import ChangeRecord, ChangesPage
 from coord_protocol.paths import join
 from coord_protocol.requests import OpCode, SyncRequest
 

@@ -37,21 +37,21 @@ from coord.core.state.znodes.watches import Watches
 from coord.core.state.znodes.znode import ROOT, Znode
 from coord_protocol.errors import Code
 from coord_protocol.extensions import LOCK_OUT_VERSION
+from coord_protocol.extensions.changes import ChangeRecord, ChangesPage, ReadChangesRequest
 from coord_protocol.extensions.history import (
     DROPPED_ACL,
     Actor,
-    ChangeRecord,
-    ChangesPage,
     HistoryPage,
+    HistoryPage2,
     HistoryRecord,
     HistoryScope,
-    ReadChangesRequest,
+    OldTimers,
     ReadHistoryRequest,
     ZnodeVersion,
 )
 from coord_protocol.paths import is_valid_path, join, parent_of
 from coord_protocol.records import EventType
-from coord_protocol.timers import HistoryPage2, OldTimers, Timers
+from coord_protocol.timers import Timers
 
 MAX_PAGE_WORK: Final[Annotated[int, Limit(smallest=30)]] = 20_000
 """Work at which a page ends: a few milliseconds. A unit of work is one comparison of paths, or one ACL entry."""

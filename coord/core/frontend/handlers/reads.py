@@ -33,8 +33,8 @@ from coord.core.state.znodes.acl import ADMIN, OPEN, READ, count_acl_memory, per
 from coord.core.state.znodes.watches import Watches
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code, MarshallingError
+from coord_protocol.extensions.changes import ReadChangesRequest
 from coord_protocol.extensions.children import ChildrenData, ChildrenPageRequest, ReadChildrenRequest
-from coord_protocol.extensions.history import ReadChangesRequest
 from coord_protocol.extensions.status import LeaseInfoRequest, LeaseListRequest
 from coord_protocol.extensions.znodes import GetTTLRequest, GetTTLResponse
 from coord_protocol.frames import LENGTH

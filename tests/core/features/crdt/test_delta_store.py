@@ -14,7 +14,7 @@ from coord.core.state.znodes import watches
 from coord.core.state.znodes.acl import CLOSED, OPEN, READ
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code
-from coord_protocol.extensions.history import ReadChangesRequest
+from coord_protocol.extensions.changes import ReadChangesRequest
 from coord_protocol.policies import DataType
 from coord_protocol.records import ACL, EventType, WatcherEvent
 from coord_protocol.requests import AddWatchMode, AddWatchRequest, OpCode

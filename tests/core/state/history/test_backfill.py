@@ -17,7 +17,7 @@ from coord.core.replica.messages import FetchHistory, HistoryPart, PeerMessage
 from coord.core.status import HistoryCopy
 from coord.server.storage.history_files import HistoryFiles
 from coord_protocol.errors import Code
-from coord_protocol.extensions.history import ChangesPage, ReadChangesRequest
+from coord_protocol.extensions.changes import ChangesPage, ReadChangesRequest
 from coord_protocol.requests import OpCode
 from tests.core.features.chain.world import heal, intercept, lose
 from tests.core.state.history.reading import FIRST, User, cluster_of, failing, files_of, small_world, stall

@@ -7,7 +7,7 @@ from coord.core.replica.disk_requests import ReadHistory, WriteHistory
 from coord.core.state.history import change_history
 from coord.core.state.history.files import merge_without_large_parts
 from coord_protocol.errors import Code
-from coord_protocol.extensions.history import ReadChangesRequest
+from coord_protocol.extensions.changes import ReadChangesRequest
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE, Permission
 from coord_protocol.requests import CreateMode, CreateRequest, OpCode

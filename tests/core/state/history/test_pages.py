@@ -11,14 +11,8 @@ from coord.core.state.history.recorder import MAX_REPEATED_DATA_BYTES
 from coord.core.state.znodes.applications import record_of
 from coord.core.state.znodes.tree import CONFIG_PATH
 from coord_protocol.errors import Code
-from coord_protocol.extensions.history import (
-    DROPPED_ACL,
-    ChangesPage,
-    HistoryPage,
-    HistoryScope,
-    ReadChangesRequest,
-    ReadHistoryRequest,
-)
+from coord_protocol.extensions.changes import ChangesPage, ReadChangesRequest
+from coord_protocol.extensions.history import DROPPED_ACL, HistoryPage, HistoryScope, ReadHistoryRequest
 from coord_protocol.extensions.operators import EndLeaseRequest
 from coord_protocol.extensions.znodes import RaiseSequenceRequest
 from coord_protocol.multi import encode_multi_request

@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from coord_protocol.errors import Code
-from coord_protocol.extensions.history import ChangesPage, ReadChangesRequest
+from coord_protocol.extensions.changes import ChangesPage, ReadChangesRequest
 from coord_protocol.requests import OpCode
 from tests.core.state.history.reading import User, end_file, failing, files_of, small_world, stored_bytes
 
