@@ -10,6 +10,7 @@ from coord_client.recipes.once._cron import Cron
 from coord_client.recipes.once._records import Claim
 from coord_client.recipes.once._rules import MAX_EARLY_MS, Decision, claim_tick, decide, find_covered
 from coord_client.recipes.once._worker import Reading, Win, Worker, warn
+from coord_protocol.exception_groups import raising_first_error
 
 
 class TickCall:
@@ -144,9 +145,7 @@ async def _wait_for_first(*waits: Callable[[], Awaitable[object]]) -> None:
         await wait()
         tasks.cancel_scope.cancel()
 
-    try:
+    with raising_first_error():
         async with anyio.create_task_group() as tasks:
             for wait in waits:
                 tasks.start_soon(wait_and_cancel, wait)
-    except ExceptionGroup as group:
-        raise group.exceptions[0] from None
