@@ -1,7 +1,7 @@
 """Each write has exactly one audit record, with its client and its true result. `test_commands.py` reads the file."""
 
 from coord_protocol.errors import Code
-from coord_protocol.extensions import PutProtectedRequest
+from coord_protocol.extensions.znodes import PutProtectedRequest
 from coord_protocol.records import ACL, Permission
 from coord_protocol.requests import OpCode
 from tests.conformance.exemptions import Exemption

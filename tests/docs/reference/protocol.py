@@ -31,13 +31,6 @@ MODULES: Final = (
     *(status_records, children, quotas, handshake, znodes, changes, history, operators, consistency, failures),
     *(numbering, queues, locks, leases, timers),
 )
-LISTED_AFTER: Final = {
-    changes.ReadChangesRequest: handshake.ConnectGaps,
-    handshake.SessionName: history.EraseHistoryRequest,
-    history.OldTimers: timers.GetZnodeResponse,
-    history.HistoryPage2: history.OldTimers,
-}
-"""The records that the page does not list in the order of their modules, each with the record before it."""
 
 FIRST_EXTENSION: Final = 1000  # the lowest opcode of an extension, and minus the highest error code
 
@@ -95,11 +88,7 @@ def classes(*modules: ModuleType) -> list[type]:
 
 def listed() -> list[type]:
     """Return the records and constants that the page lists."""
-    kinds = [*OF_ZOOKEEPER, *classes(*MODULES)]
-    for kind, previous in LISTED_AFTER.items():
-        kinds.remove(kind)
-        kinds.insert(kinds.index(previous) + 1, kind)
-    return kinds
+    return [*OF_ZOOKEEPER, *classes(*MODULES)]
 
 
 def name_of(opcode: OpCode) -> str:
