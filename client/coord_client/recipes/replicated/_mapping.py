@@ -371,6 +371,7 @@ class Replicated(Generic[V]):
         data = self._type.mark(value, self._type.encode(key, value))
         registration = Registration(self._client, self.path, key, data, build_fence_checks(fence))
         registrations.add(key, registration, self._committer.replica.moment)
+        was_entered = False
         try:
             with self._client.session.lifetime.pinned():
                 await registration.begin()
@@ -378,9 +379,10 @@ class Replicated(Generic[V]):
             registration.is_expected = True
             keep = partial(on_behalf_of, current_blocks(), registration.keep)
             async with running(self._client, partial(repeat_until_closed, keep)):
+                was_entered = True
                 yield
         finally:
-            registrations.remove(key)
+            registrations.remove(key, was_entered=was_entered)
             await delete_eventually(self._client, registration.end)
         await self._wait_for_deletion(key, registration)
 

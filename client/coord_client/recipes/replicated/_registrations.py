@@ -29,17 +29,18 @@ class Registrations:
         if key not in moment.records:
             self._absent.add(key)
 
-    def remove(self, key: str) -> None:
+    def remove(self, key: str, *, was_entered: bool) -> None:
+        """Forget a registration. If its block was never entered, the waiting writes of its key become ordinary ones."""
         del self.by_key[key]
         self._absent.discard(key)
         added_at = self._added_at.pop(key)
         for called_at, ended_keys in self._collectors.items():
-            if added_at < called_at:
+            if was_entered and added_at < called_at:
                 ended_keys.add(key)
 
     @contextmanager
     def collecting_ended_keys(self) -> Iterator[set[str]]:
-        """Yield a set that receives the key of each registration that is open now, when that registration ends."""
+        """Yield a set that receives the key of each registration that is open now, when its block ends."""
         called_at = next(self._clock)
         self._collectors[called_at] = set()
         try:
