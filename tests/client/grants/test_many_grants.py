@@ -209,3 +209,25 @@ async def test_blocks_notice_each_disturbance(disturb: Callable[[GrantState], No
     disturb(grants[1])
 
     assert not blocks.are_undisturbed()
+
+
+@on_asyncio
+async def test_shutdown_time_can_be_read_while_inner_locks_are_released() -> None:
+    """At the interpreter's exit, the main thread reads that time. The event loop may run before each of its lines."""
+    async with client_of(InlineServer()) as client, client.lock("/outer"):
+        inner = [await client.lock(f"/locks/{number}").acquire() for number in range(MANY)]
+        expected = client.session.shutdown.max_shutdown_time
+
+        def release_one(*_: object) -> Any:
+            if inner:
+                inner.pop().release()
+            return release_one
+
+        before = sys.gettrace()
+        sys.settrace(release_one)
+        try:
+            seconds = client.session.shutdown.max_shutdown_time
+        finally:
+            sys.settrace(before)
+
+        assert seconds == expected
