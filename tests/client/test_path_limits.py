@@ -27,6 +27,12 @@ def set_record(client: Client, path: str) -> None:
         records.set("key", b"")
 
 
+def put_in_update(client: Client, path: str) -> None:
+    queue = client.queue(path)
+    with client.replicated("/records") as records:
+        records.update(lambda draft: draft.put(queue, b""))
+
+
 Call = Callable[[Client, str], object]
 
 PLAIN_CALLS: dict[str, Call] = {
@@ -67,8 +73,9 @@ def test_path_without_room_for_the_znodes_of_a_recipe_is_refused(coord_address: 
 def test_queue_accepts_only_items_that_can_be_taken(coord_address: str) -> None:
     longest = "/".ljust(MAX_PATH_LENGTH - len(f"/{ITEMS}{LONGEST_CLAIM_SUFFIX}"), "a")
     deepest = "/a" * (MAX_DEPTH - 3)
-    assert_refused(coord_address, RECIPES["queue"], longest + "a", "4,096")
-    assert_refused(coord_address, RECIPES["queue"], deepest + "/a", "128")
+    for put in RECIPES["queue"], put_in_update:
+        assert_refused(coord_address, put, longest + "a", "4,096")
+        assert_refused(coord_address, put, deepest + "/a", "128")
 
     with connect(coord_address) as client:
         for path in longest, deepest:

@@ -176,6 +176,7 @@ class Draft(CallbackArgument, MutableMapping[str, V]):
             raise ValueError(f"{producer.directory}: this queue belongs to another client than its update")
         if producer.directory.startswith(join(self._type.path, "")):
             raise ValueError(f"{producer.directory}: keep queues outside of the records' path")
+        producer.require_room_for_claims()
 
         self._jobs.append(Job(producer, value, priority, delay, may_hold_record=self._has_unknown_fields))
 
