@@ -62,7 +62,7 @@ def build_worker(page: str, address: str) -> str:
 
 @pytest.mark.parametrize(
     ("page", "members", "parts"),
-    [("README.md", "/scheduler", 1), ("coord/docs/guides/workers.md#share-partitions", "/consumers/orders/workers", 4)],
+    [("README.md", "/scheduler", 1), ("coord/docs/guides/workers.md", "/consumers/orders/workers", 4)],
 )
 def test_steps_neither_overlap_nor_repeat(
     page: str, members: str, parts: int, coord_address: str, tmp_path: Path
