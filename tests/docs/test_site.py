@@ -115,7 +115,7 @@ def test_search_leads_to_the_page(site: Path, browser: Any) -> None:
         ("exponential backoff", "guides/queues"),
         ("reentrant", "guides/locks"),
         ("try-lock", "guides/locks"),
-        ("uncontended", "reference/lock-rules"),
+        ("uncontended", "guarantees/performance"),
         ("deadlock", "guides/locks"),
         ("contention", "reference/lock-rules"),
         ("split brain", "concepts/raft"),
