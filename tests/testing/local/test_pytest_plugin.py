@@ -318,11 +318,13 @@ EARLY_CLIENTS = {
     "test_simulated": """
         @pytest.mark.trio
         async def test_it(coord_world):
-            await trio.to_thread.run_sync(write)
+            with ThreadPoolExecutor() as pool:  # blocks, because virtual time does not wait for a thread
+                pool.submit(write).result()
         """,
 }
 WRITER = """
-        import pytest, trio
+        from concurrent.futures import ThreadPoolExecutor
+        import pytest
         from coord_client.sync import connect
 
         def write():
