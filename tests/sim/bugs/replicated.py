@@ -119,7 +119,7 @@ def job_of_a_raising_function_is_kept(patch: pytest.MonkeyPatch) -> None:
             try:
                 return function(draft)
             finally:
-                jobs.extend(draft._attempt.jobs)
+                jobs.extend(operation for job in draft._jobs for operation in job.operations)
 
         attempt = _draft.run_attempt(remember, *arguments)
         attempt.jobs = jobs
