@@ -2,7 +2,7 @@
 
     COORD_SERVERS=127.0.0.1:2181 uvicorn --workers 2 fastapi_leader:app
 
-On SIGTERM, a worker hands over its leadership and finishes its current job.
+On SIGTERM, a worker hands over its leadership and finishes its running jobs.
 """
 
 import asyncio
@@ -30,7 +30,7 @@ def deliver(mail: bytes) -> None:
 
 
 async def send_mail(item: Item[bytes]) -> None:
-    """Runs in each process. A graceful shutdown gives it 20 s to finish."""
+    """Runs for up to four mails at a time in each process. A graceful shutdown gives them 20 s to finish."""
     print(f"process {os.getpid()} begins {item.name}", flush=True)
     await asyncio.to_thread(deliver, item.value)
 
@@ -39,7 +39,7 @@ async def send_mail(item: Item[bytes]) -> None:
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
     async with (
         connect(wait=False) as client,
-        client.queue("/web/mails").running(send_mail),
+        client.queue("/web/mails").running(send_mail, concurrency=4),
         client.election("/web/reminders").running(send_reminders),  # ends first, so the next leader does not wait
     ):
         yield

@@ -298,32 +298,32 @@ GRACEFUL = "--hook-master-start 'unix_signal:15 gracefully_kill_them_all'"
 
 
 @pytest.mark.parametrize(
-    "command",
+    ("command", "consumers"),
     [
-        pytest.param("uvicorn --fd {} fastapi_leader:app", id="uvicorn"),
-        pytest.param(f"{GUNICORN} --threads 4", id="gunicorn"),
-        pytest.param(f"{GUNICORN} --worker-class gevent", id="gevent"),
-        pytest.param(f"{UWSGI} {GRACEFUL} --module uwsgi_leader", id="uWSGI"),
+        pytest.param("uvicorn --fd {} fastapi_leader:app", 4, id="uvicorn"),
+        pytest.param(f"{GUNICORN} --threads 4", 1, id="gunicorn"),
+        pytest.param(f"{GUNICORN} --worker-class gevent", 1, id="gevent"),
+        pytest.param(f"{UWSGI} {GRACEFUL} --module uwsgi_leader", 1, id="uWSGI"),
     ],
 )
 def test_sigterm_hands_over_the_leadership_at_once_and_finishes_the_job(
-    command: str, client: Client, listener: socket.socket
+    command: str, consumers: int, client: Client, listener: socket.socket
 ) -> None:
     jobs, election, log = client.queue("/web/mails"), client.election("/web/reminders"), Path("log")
 
     with serving(command, listener) as server:
         wait_while_running(lambda: "sends reminders" in log.read_text(), server, log)
         assert "served" in post(listener, "/")
-        jobs.put_all([b"3", b"3"])  # seconds of work
-        wait_while_running(lambda: " begins " in log.read_text(), server, log)
+        jobs.put_all([b"3"] * (consumers + 1))  # seconds of work
+        wait_while_running(lambda: log.read_text().count(" begins ") == consumers, server, log)
 
         server.terminate()
 
         with election:
-            assert jobs.size() == 2, "the next leader has waited for the job"
+            assert jobs.size() == consumers + 1, "the next leader has waited for the job"
         server.wait(TEST_TIMEOUT)
 
-    assert log.read_text().count(" begins ") == 1
+    assert log.read_text().count(" begins ") == consumers
     with jobs.take(timeout=0) as item:
         assert (item.attempt, jobs.size()) == (1, 1)
     assert [each.lease_id for each in client.leases.list()] == [client.session_id]
