@@ -13,6 +13,7 @@ say that the key has its default, and the keys inside its value then have no fla
 Data without a mark, such as that of another language, has no needed keys.
 """
 
+from codecs import BOM_UTF8
 from collections.abc import Sequence
 from typing import Final
 
@@ -45,9 +46,12 @@ def strip_mark(data: bytes) -> bytes:
 def read_flags(data: bytes) -> list[bool] | None:
     """Return the flags of the mark of `data`, up to the last key that has its default; None if there is no mark.
 
+    A copy keeps its mark if an editor or `echo` has added a byte order mark or a final line break.
+
     >>> read_flags(add_mark(b'{"a":1,"b":2,"c":3}', [False, True, False])), read_flags(b'{"a":1}')
     ([False, True], None)
     """
+    data = data.removeprefix(BOM_UTF8).rstrip(b"\r\n")
     mark = data[len(strip_mark(data)) :]
     if not mark:
         return None

@@ -7,7 +7,7 @@ stored as JSON: see `coord_client.recipes._json_codec`.
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 
 from coord_protocol.marks import strip_mark
 
@@ -15,6 +15,16 @@ if TYPE_CHECKING:
     from cattrs import Converter
 
 V = TypeVar("V")
+
+
+class Settings(NamedTuple):
+    """The result of decoding the data of a configuration. Data with a near miss may give a value and an error."""
+
+    value: Any
+    """`...` if the data must not be used."""
+    error: Exception | None = None
+    cause: str = ""
+    """The error as a clause for the log, such as "has no data". It quotes no value of the data."""
 
 
 class Codec(Protocol[V]):
@@ -35,8 +45,8 @@ class Codec(Protocol[V]):
     def decode_item(self, path: str, data: bytes) -> V:
         """Like `decode`, but also raise `InvalidRecord` if the value would lack a needed field."""
 
-    def decode_settings(self, path: str, data: bytes) -> V:
-        """Like `decode`, but also raise `InvalidRecord` for a misspelled key."""
+    def decode_settings(self, path: str, data: bytes, current: object) -> Settings:
+        """Decode the data of a configuration that has the value `current`, or `...`, and check it for near misses."""
 
     def mark(self, value: V, data: bytes, optional: Collection[str] = ()) -> bytes:
         """Return `data`, which encodes `value`, with a mark. `optional` names further keys that readers may ignore."""
@@ -77,8 +87,8 @@ class _BytesCodec:
     def decode_item(self, path: str, data: bytes) -> bytes:
         return strip_mark(data)
 
-    def decode_settings(self, path: str, data: bytes) -> bytes:
-        return data
+    def decode_settings(self, path: str, data: bytes, current: object) -> Settings:
+        return Settings(data)
 
     def mark(self, value: bytes, data: bytes, optional: Collection[str] = ()) -> bytes:
         return data

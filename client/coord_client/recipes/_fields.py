@@ -11,7 +11,7 @@ from enum import Enum, EnumType
 from functools import lru_cache, partial
 from inspect import getclosurevars
 from types import BuiltinMethodType, CodeType, FunctionType, NoneType
-from typing import Any, Final, NamedTuple, get_origin
+from typing import Any, Final, NamedTuple, get_args, get_origin
 
 MAX_CACHED_CLASSES: Final = 1024  # a program that creates classes at run time must not leak them
 
@@ -32,8 +32,10 @@ class Field(NamedTuple):
     default: object
     """A placeholder that equals no value, if the field has no constant default."""
     factory: Callable[..., Any] | None
-    input_key: str | None = None
-    """The key that pydantic reads instead of `key`, if the field has such an alias."""
+    input_keys: tuple[str, ...] = ()
+    """The keys that a pydantic model reads for the field; () in any other class."""
+    convert: Callable[[Any, object], object] | None = None
+    """Returns what an object's class makes of the default; None if the class uses the default as it is."""
 
 
 def is_model(kind: Any) -> bool:
@@ -51,27 +53,100 @@ def fields_of(value: Any) -> dict[str, Field]:
     return find_fields(value.__class__)
 
 
+def find_field(value: Any, key: str) -> Field | None:
+    """Return the field that a key in the JSON of `value` stands for."""
+    fields = _find_fields_by_key(value.__class__)
+    return fields.get(key) or fields.get(_fold(key))
+
+
+def unwrap_root(value: Any) -> Any:
+    """Return the content of a pydantic `RootModel`, or any other value itself."""
+    while "root" in fields_of(value) and getattr(value, "__pydantic_root_model__", False):
+        value = value.root
+    return value
+
+
 def _list_fields(kind: Any) -> Iterator[Field]:
     if dataclasses.is_dataclass(kind):
         for field in dataclasses.fields(kind):
-            factory = None if field.default_factory is dataclasses.MISSING else field.default_factory
-            yield Field(field.name, field.name, field.type, field.default, factory)
+            yield _describe_dataclass_field(kind, field)
     elif is_model(kind):
         for name, info in kind.model_fields.items():
-            key = info.serialization_alias or name
-            input_key = info.validation_alias if isinstance(info.validation_alias, str) else None
-            yield Field(name, key, info.annotation, info.default, info.default_factory, input_key)
+            yield _describe_model_field(kind, name, info)
     else:
         for attribute in getattr(kind, "__attrs_attrs__", ()):
             factory = getattr(attribute.default, "factory", None)
-            yield Field(attribute.name, attribute.name, attribute.type, attribute.default, factory)
+            convert = None if attribute.converter is None else partial(_apply_converter, attribute)
+            yield Field(attribute.name, attribute.name, attribute.type, attribute.default, factory, convert=convert)
+
+
+def _describe_dataclass_field(kind: Any, field: dataclasses.Field[Any]) -> Field:
+    """Describe a field of a dataclass. pydantic's `Field` may stand in place of its default, or in its annotation."""
+    key, default = field.name, field.default
+    factory = None if field.default_factory is dataclasses.MISSING else field.default_factory
+    validates = getattr(kind, "__pydantic_config__", {}).get("validate_default")
+    for info in (*get_args(field.type), field.default):
+        if hasattr(info, "validate_default") and hasattr(info, "is_required"):
+            key = info.serialization_alias or key
+            validates = validates if info.validate_default is None else info.validate_default
+            if not info.is_required():
+                default, factory = info.default, info.default_factory
+
+    has_default = default is not dataclasses.MISSING or factory is not None
+    convert = partial(_replace_field, field.name) if validates and has_default else None
+    return Field(field.name, key, field.type, default, factory, convert=convert)
+
+
+def _describe_model_field(kind: Any, name: str, info: Any) -> Field:
+    config = kind.model_config
+    aliases = getattr(info.validation_alias, "choices", [info.validation_alias or name])
+    input_keys = [alias for alias in aliases if isinstance(alias, str)]  # not an `AliasPath`
+    if config.get("populate_by_name") or config.get("validate_by_name"):
+        input_keys.append(name)
+
+    validates = config.get("validate_default") if info.validate_default is None else info.validate_default
+    convert = partial(_validate_without, name) if validates and not info.is_required() else None
+    key = info.serialization_alias or name
+    return Field(name, key, info.annotation, info.default, info.default_factory, tuple(input_keys), convert)
+
+
+def _replace_field(name: str, value: Any, default: object) -> object:
+    return getattr(dataclasses.replace(value, **{name: default}), name)
+
+
+def _validate_without(name: str, model: Any, _default: object) -> object:
+    text = model.model_dump_json(exclude={name}, by_alias=True, round_trip=True, warnings=False)
+    return getattr(model.model_validate_json(text), name)
+
+
+def _apply_converter(attribute: Any, value: object, default: object) -> object:
+    """Return what the converter of an attrs field makes of its default; the default itself if that is no constant."""
+    from attrs import NOTHING  # noqa: PLC0415  (it loads slowly, and the class has loaded it)
+
+    converter = attribute.converter
+    if default is NOTHING or (default is None and _may_be_factory(converter)):
+        return default
+    if not hasattr(converter, "takes_self"):  # not an `attrs.Converter`
+        return converter(default)
+    return converter.converter(default, *[value] * converter.takes_self, *[attribute] * converter.takes_field)
+
+
+def _may_be_factory(converter: object) -> bool:
+    """Return whether a converter may replace None by a function's result, as `default_if_none(factory=uuid4)` does."""
+    if not isinstance(converter, FunctionType):
+        return False
+    names = getclosurevars(converter)
+    used = [getattr(part, "factory", part) for part in (*names.nonlocals.values(), *names.globals.values())]
+    return not all(_is_data(part) or (isinstance(part, Hashable) and _is_constant(part)) for part in used)
 
 
 @lru_cache(maxsize=MAX_CACHED_CLASSES)
 def _find_fields_by_key(kind: Any) -> dict[str, Field]:
     """Return the fields of a class by their keys, and by the folded keys that a converter's spelling would give."""
     fields = find_fields(kind).values()
-    return {_fold(field.key): field for field in fields} | {field.key: field for field in fields}
+    by_key = {_fold(name): field for field in fields for name in (field.attribute, field.key)}
+    by_key |= {key: field for field in fields for key in field.input_keys}
+    return by_key | {field.key: field for field in fields}
 
 
 def _fold(key: str) -> str:
@@ -90,19 +165,19 @@ def list_default_flags(value: object, plain: Any, optional: Collection[str]) -> 
         if "root" in fields and getattr(value, "__pydantic_root_model__", False):
             visit(value.root, plain)
         elif isinstance(plain, list):
-            for part, plain_part in zip(_list_parts(value, len(plain)), plain, strict=True):
+            for part, plain_part in zip(list_parts(value, len(plain)), plain, strict=True):
                 if isinstance(plain_part, _JSON_CONTAINERS):
                     visit(part, plain_part)
         elif fields:
             for key, plain_part in plain.items():
                 field = fields.get(key) or fields.get(_fold(key))
                 part = None if field is None else getattr(value, field.attribute, None)
-                is_default = key in optional if field is None else _is_default(field, part)
+                is_default = key in optional if field is None else has_default_value(value, field)
                 flags.append(is_default)
                 if not is_default and isinstance(plain_part, _JSON_CONTAINERS):
                     visit(part, plain_part)
         else:
-            for part, plain_part in zip(_list_parts(value, len(plain)), plain.values(), strict=True):
+            for part, plain_part in zip(list_parts(value, len(plain)), plain.values(), strict=True):
                 flags.append(False)
                 if isinstance(plain_part, _JSON_CONTAINERS):
                     visit(part, plain_part)
@@ -122,31 +197,43 @@ def find_objects(value: Any, plain: Any) -> Iterator[tuple[object, Any]]:
                 yield from find_objects(getattr(value, field.attribute, None), plain_part)
     elif isinstance(plain, _JSON_CONTAINERS):
         plain_parts = plain.values() if isinstance(plain, dict) else plain
-        for part, plain_part in zip(_list_parts(value, len(plain)), plain_parts, strict=True):
+        for part, plain_part in zip(list_parts(value, len(plain)), plain_parts, strict=True):
             yield from find_objects(part, plain_part)
 
     if value is not None and isinstance(plain, _JSON_CONTAINERS):
         yield value, plain
 
 
-def _list_parts(value: object, count: int) -> Iterable[object]:
+def list_parts(value: object, count: int) -> Iterable[object]:
     """Return the `count` elements or values of a collection; all None if a hook has given its JSON another shape."""
     if not isinstance(value, Collection) or len(value) != count:
         return [None] * count
     return value.values() if isinstance(value, Mapping) else value
 
 
-def _is_default(field: Field, part: object) -> bool:
-    """Return whether a field has its default. The result of a function such as `uuid4` is a value, not a default."""
+def has_default_value(value: object, field: Field, *, converts: bool = True) -> bool:
+    """Return whether a field of `value` has its default. The result of a function such as `uuid4` is no default.
+
+    With `converts`, the result of the class's converters and validators for the default counts too.
+    """
+    part = getattr(value, field.attribute, None)
     factory = field.factory
     if factory is None:
-        return (part == field.default) is True  # an array compares by element
-    if isinstance(factory, Hashable) and _is_constant(factory):
-        return (part == factory()) is True
-    if factory is not type(part):
+        default = field.default
+    elif isinstance(factory, Hashable) and _is_constant(factory):
+        default = factory()
+    else:
+        fields = fields_of(part).values() if factory is type(part) else ()
+        return bool(fields) and all(has_default_value(part, inner, converts=converts) for inner in fields)
+
+    if (part == default) is True:  # an array compares by element
+        return True
+    if field.convert is None or not converts:
         return False
-    fields = fields_of(part).values()
-    return bool(fields) and all(_is_default(inner, getattr(part, inner.attribute, None)) for inner in fields)
+    try:
+        return (part == field.convert(value, default)) is True
+    except Exception:  # the application's validators may raise anything
+        return False
 
 
 @lru_cache(maxsize=MAX_CACHED_CLASSES)

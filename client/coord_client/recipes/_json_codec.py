@@ -5,14 +5,17 @@ from __future__ import annotations
 import json
 import reprlib
 from codecs import BOM_UTF8
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from typing import Any, Final, Generic, TypeVar
 
 import cattrs
 
+from coord_client.recipes._causes import MAX_NAMED_CAUSES, describe_error, describe_without_data
+from coord_client.recipes._codec import Settings
 from coord_client.recipes._converter import default_converter
 from coord_client.recipes._fields import list_default_flags
-from coord_client.recipes._ignored_keys import OPAQUE, find_ignored_keys, find_misspelled_key
+from coord_client.recipes._ignored_keys import OPAQUE, find_ignored_keys
+from coord_client.recipes._near_misses import NearMiss, find_near_misses, find_resetting
 from coord_client.recipes._round_trip import UNWRITABLE, describe_loss
 from coord_protocol.arguments import require_type
 from coord_protocol.errors import InvalidRecord
@@ -39,25 +42,28 @@ class JsonCodec(Generic[V]):
             self._unstructure = converter.get_unstructure_hook(kind)
         except Exception as error:  # such as a `NameError` for an annotation
             raise TypeError(
-                f"{path}: cannot convert {kind!r} to JSON ({_describe_error(error)}); {_UNSUPPORTED}"
+                f"{path}: cannot convert {kind!r} to JSON ({describe_error(error)}); {_UNSUPPORTED}"
             ) from error
 
     def decode(self, path: str, data: bytes) -> V:
         """Return a new object for the data of a znode. Raises `InvalidRecord`."""
+        return self._decode(path, data, _parse)
+
+    def _decode(self, path: str, data: bytes, parse: Callable[[bytes], Any]) -> V:
         if not data:
             raise InvalidRecord(path, "the znode has no data; write JSON to it, or delete it")
         try:
-            return self._from_json(data)
+            return self._from_plain(parse(data))
         except Exception as error:  # the application's validators may raise anything
-            raise InvalidRecord(path, f"it cannot be decoded ({_describe_error(error)}); {_UNREADABLE}") from error
+            raise InvalidRecord(path, f"it cannot be decoded ({describe_error(error)}); {_UNREADABLE}") from error
 
     def encode(self, path: str, value: V) -> bytes:
         """Return the JSON of a value. Raises `InvalidRecord` unless `decode` would return an equal value."""
         data = self.encode_unchecked(path, value)
         try:
-            problem = describe_loss(value, self._from_json(data))
+            problem = describe_loss(value, self._from_plain(_parse(data)))
         except Exception as error:
-            problem = f"it could not be read again ({_describe_error(error)})"
+            problem = f"it could not be read again ({describe_error(error)})"
             raise InvalidRecord(path, f"{problem}; store a value that its class accepts") from error
         if problem is not None:
             raise InvalidRecord(path, problem)
@@ -68,7 +74,7 @@ class JsonCodec(Generic[V]):
         try:
             return _ENCODER.encode(self._unstructure(value)).encode()
         except Exception as error:
-            problem = f"{reprlib.repr(value)} cannot be encoded ({_describe_error(error)})"
+            problem = f"{reprlib.repr(value)} cannot be encoded ({describe_error(error)})"
             raise InvalidRecord(path, f"{problem}; {UNWRITABLE}") from error
 
     def encode_item(self, path: str, value: V) -> bytes:
@@ -82,15 +88,21 @@ class JsonCodec(Generic[V]):
             raise InvalidRecord(path, f"this release would ignore the value of {', '.join(lost[:3])}; {_UNDECLARED}")
         return value
 
-    def decode_settings(self, path: str, data: bytes) -> V:
-        """Like `decode`, but also raise `InvalidRecord` if a misspelled key leaves a field at its default."""
-        value = self.decode(path, data)
+    def decode_settings(self, path: str, data: bytes, current: object) -> Settings:
+        """Decode the data of a configuration that has the value `current`, or `...`, and check it for near misses."""
+        try:
+            value = self._decode(path, data, json.loads)  # it also reads UTF-16, which some Windows tools write
+        except InvalidRecord as error:
+            cause = describe_without_data(error.__cause__, self._kind) if error.__cause__ else "no data"
+            return Settings(..., error, f"has {cause}")
+
         known = self._encode_if_possible(value)
-        if known is not None and (typo := find_misspelled_key(value, _parse(data), json.loads(known), self._read)):
-            location, field = typo
-            problem = f"it has the unknown key {location}, and lacks {field!r}"
-            raise InvalidRecord(path, f"{problem}; correct the key, or give both keys")
-        return value
+        misses = [] if known is None else find_near_misses(value, json.loads(data), json.loads(known), self._read)
+        if not misses:
+            return Settings(value)
+        has_current = current is not ... and current is not None
+        resetting = find_resetting(misses, value, current) if has_current else misses
+        return Settings(... if resetting else value, *_describe_near_misses(path, resetting + misses))
 
     def mark(self, value: V, data: bytes, optional: Collection[str] = ()) -> bytes:
         """Return `data`, the JSON of `value`, with a mark. `optional` names further keys that readers may ignore."""
@@ -100,13 +112,13 @@ class JsonCodec(Generic[V]):
 
     def find_lost_fields(self, value: V, data: bytes) -> list[str]:
         """Return the locations of the fields that the mark of `data` says are needed, and its decoded `value` lacks."""
-        text = strip_mark(data)
-        if text == data:
+        flags = read_flags(data)
+        if flags is None:
             return []
         known = self._encode_if_possible(value)
-        if known is None or known == text:
+        if known is None or known == strip_mark(data):
             return []
-        return find_ignored_keys(_parse(text), json.loads(known), read_flags(data) or [], self._read)
+        return find_ignored_keys(_parse(data), json.loads(known), flags, self._read)
 
     def _encode_if_possible(self, value: V) -> bytes | None:
         """Return the JSON of a decoded value, even if it could not be stored.
@@ -120,10 +132,10 @@ class JsonCodec(Generic[V]):
 
     def _read(self, plain: Any) -> object:
         """Decode parsed JSON, and return the result in a form that can be compared even without a method `__eq__`."""
-        return self._unstructure(self._from_json(json.dumps(plain).encode()))  # a copy, as a hook may change its input
+        return self._unstructure(self._from_plain(json.loads(json.dumps(plain))))  # a hook may change its input
 
-    def _from_json(self, data: bytes) -> V:
-        value: V = self._structure(_parse(data), self._kind)
+    def _from_plain(self, plain: Any) -> V:
+        value: V = self._structure(plain, self._kind)
         return value
 
 
@@ -131,10 +143,15 @@ def _parse(data: bytes) -> Any:
     return json.loads(data.removeprefix(BOM_UTF8).decode())
 
 
-def _describe_error(error: BaseException) -> str:
-    """Describe a conversion error in one line, including up to three of the fields that caused it."""
-    if isinstance(error, cattrs.BaseValidationError):
-        messages = cattrs.transform_error(error, format_exception=lambda cause, _: _describe_error(cause))
-        return "; ".join(messages[:3])
-    one_line = " ".join(str(error).split())
-    return f"{type(error).__name__}: {one_line:.300}"
+def _describe_near_misses(path: str, misses: list[NearMiss]) -> tuple[InvalidRecord, str]:
+    """Return the error for the first near misses, and the text for the log, which omits the keys of mappings."""
+    distinct: dict[tuple[str, str], NearMiss] = {}
+    for miss in misses:
+        distinct.setdefault((miss.name, miss.meant), miss)
+    named = list(distinct.values())[:MAX_NAMED_CAUSES]
+    rest = [f"{len(distinct) - len(named)} more keys resemble absent fields"] if len(distinct) > len(named) else []
+
+    problems = [f"it has the unknown key {miss.location}, and lacks {miss.meant!r}" for miss in named]
+    causes = [f"the unknown key {miss.name!r} instead of {miss.meant!r}" for miss in named]
+    error = InvalidRecord(path, "; ".join([*problems, *rest, "correct the key, or give both keys"]))
+    return error, "has " + "; ".join(causes + rest)

@@ -1,8 +1,8 @@
 """Data that people write for a configuration: invalid data never turns on a default."""
 
+import json
 import math
 import tomllib
-from codecs import BOM_UTF8
 from dataclasses import dataclass, field
 from datetime import date
 from typing import Any
@@ -10,8 +10,9 @@ from typing import Any
 import pydantic
 import pytest
 from cattrs.preconf.json import make_converter
+from pydantic.alias_generators import to_camel
 
-from coord_client import InvalidRecord
+from coord_client import ConfigState, InvalidRecord
 from coord_client._connecting import open_client
 from tests.client.client_world import ClientWorld, in_every_way
 from tests.client.inline_server import InlineServer
@@ -128,8 +129,143 @@ async def test_alias_is_no_near_miss() -> None:
     assert await start(b'{"color": "blue"}', Aliased) == Aliased(colour="blue")
 
 
-async def test_json_may_start_with_a_byte_order_mark() -> None:
-    assert await start(BOM_UTF8 + b'{"timeout_s": 30}\r\n') == Settings(timeout_s=30)
+class Camel(pydantic.BaseModel, alias_generator=to_camel, populate_by_name=True):
+    rate_limit: int = 10
+    sub_trees: list["Camel"] = []
+
+
+async def test_name_of_a_field_may_stand_for_its_alias() -> None:
+    assert await start(b'{"rate_limit": 1, "rateLimits": 2}', Camel) == Camel(rate_limit=1)
+    with pytest.raises(InvalidRecord, match="rate_limt"):
+        await start(b'{"sub_trees": [{"rate_limt": 1}]}', Camel)
+
+
+@dataclass
+class Fleet:
+    limit: int = 5
+    tenants: dict[str, Settings] = field(default_factory=dict)
+    spares: list[Settings] = field(default_factory=list)
+    main: Settings | None = None
+
+
+OFF, TYPO = {"is_sending": False}, {"is_sendig": False}
+
+
+async def update(first: object, second: object, kind: Any = Fleet) -> ConfigState[Any]:
+    """Return the state of a running configuration after an edit."""
+    async with client_of(InlineServer()) as client:
+        await client.put(PATH, json.dumps(first).encode())
+        async with client.config(PATH, kind) as config:
+            await client.put(PATH, json.dumps(second).encode())
+            await config.refresh()
+            return ConfigState(config.value, config.stat, config.refused, config.is_live)
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "is_used"),
+    [
+        ({"main": {}}, {"main": TYPO}, True),
+        ({}, {"main": TYPO}, True),
+        ({"main": OFF}, {"main": TYPO}, False),
+        ({"main": OFF}, {"main": {"limt": 1, "sinse": None, "relay": [], "quota": {}} | TYPO}, False),
+        ({"tenants": {"a": OFF, "b": {}}}, {"tenants": {"a": OFF, "b": TYPO}}, True),
+        ({"tenants": {"a": {}, "b": OFF}}, {"tenants": {"a": TYPO, "b": TYPO}}, False),
+        ({"tenants": {"a": OFF}}, {"tenants": {"renamed": TYPO}}, False),
+        ({"spares": [{}], "main": OFF}, {"spares": [{}, TYPO], "main": OFF}, True),
+        ({"spares": [OFF]}, {"spares": [OFF, TYPO]}, False),
+    ],
+)
+async def test_near_miss_holds_back_other_changes_only_if_it_would_reset_its_field(
+    first: dict[str, Any], second: dict[str, Any], is_used: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    state = await update(first, second | {"limit": 9})
+
+    assert state.refused is not None
+    assert (state.value.limit == 9, state.refused.stat == state.stat) == (is_used, is_used)
+    for report in str(state.refused.error), caplog.text:
+        assert "is_sendig" in report
+        assert "is_sending" in report
+
+
+@pytest.mark.parametrize(
+    ("default", "expected"),
+    [(Settings(), Settings(limit=9)), (Settings(is_sending=False), Settings(is_sending=False)), (None, None)],
+)
+async def test_client_that_does_not_wait_compares_a_near_miss_with_the_default(default: Any, expected: Any) -> None:
+    server = InlineServer()
+    server.create(PATH, b'{"is_sendig": false, "limit": 9}')
+    async with (
+        open_client("a:1", wait=False, dial=server.dial, rng=server.rng) as client,
+        client.config(PATH, Settings, default=default) as config,
+    ):
+        assert config.value == expected
+        assert config.refused is not None
+
+
+class Respelled(pydantic.BaseModel):
+    max_connections: int = 5
+    is_sending: bool = True
+
+    @pydantic.model_validator(mode="before")
+    @classmethod
+    def lower(cls, plain: dict[str, Any]) -> dict[str, Any]:
+        return {name.lower(): value for name, value in plain.items()}
+
+
+def list_spellings(count: int) -> list[str]:
+    """Return `max_connections` with different letters in upper case."""
+    name = "max_connections"
+    return ["".join(c.upper() if n >> i & 1 else c for i, c in enumerate(name)) for n in range(1, 2 * count, 2)]
+
+
+def build_deep_tree(depth: int) -> dict[str, Any]:
+    return {"rate_limt": 1, "sub_trees": [build_deep_tree(depth - 1)] if depth else []}
+
+
+@pytest.mark.parametrize(
+    ("kind", "build"),
+    [
+        (dict[str, Camel], lambda n: {f"t{i}": {"rate_limit": i} for i in range(n)}),
+        (list[Relay], lambda n: [{"hostnames": {"a": 1}}] * n),
+        (list[Respelled], lambda n: [{name: 7} for name in list_spellings(n)]),
+        (Respelled, lambda n: {f"{name}s": 7 for name in list_spellings(n)}),
+        (Respelled, lambda n: {f"{name}s": [] for name in list_spellings(n)}),
+        (Camel, lambda n: build_deep_tree(n // 5)),
+    ],
+)
+async def test_larger_data_is_not_decoded_more_often(kind: Any, build: Any) -> None:
+    decodings: list[int] = []
+
+    class Counted(pydantic.BaseModel):
+        content: kind = None
+
+        @pydantic.model_validator(mode="before")
+        @classmethod
+        def count(cls, plain: object) -> object:
+            decodings[-1] += 1
+            return plain
+
+    for size in 200, 400:
+        decodings.append(0)
+        state = await update({}, {"content": build(size)}, Counted)
+        assert state.value.content is not None
+
+    assert decodings[1] <= decodings[0]
+
+
+async def test_near_miss_is_found_among_many_keys_that_a_validator_reads() -> None:
+    data = [*({name: 7} for name in list_spellings(200)), TYPO]
+
+    state = await update([OFF], data, list[Respelled])
+
+    assert state.value == [Respelled(is_sending=False)]
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le"])
+async def test_json_may_be_saved_by_a_windows_tool(encoding: str) -> None:
+    assert await start('{"timeout_s": 30}\r\n'.encode(encoding)) == Settings(timeout_s=30)
+    with pytest.raises(InvalidRecord, match="correct the key"):
+        await start('{"limt": 30}'.encode(encoding))
 
 
 async def test_type_checks_and_converts_the_result_of_a_parser() -> None:
@@ -151,4 +287,28 @@ async def test_log_has_the_position_of_a_syntax_error_but_not_the_data(
         await start(data, parse=parse)
 
     assert "line 2, column 6" in caplog.text
+    assert "secret" not in caplog.text
+
+
+@dataclass
+class Login:
+    user: str
+
+
+@pytest.mark.parametrize(
+    ("kind", "valid", "invalid", "cause"),
+    [
+        (Fleet, {}, {"tenants": {"secret": {"limit": "secret"}}}, "$.tenants[].limit"),
+        (Fleet, {}, {"tenants": {"secret": {"limt": "secret"}}}, "'limt'"),
+        (Login, {"user": "a"}, {"password": "secret"}, "$.user"),
+        (dict[str, Camel], {}, {"secret": {"subTrees": [{"rateLimit": "secret"}]}}, "$[].subTrees[].rateLimit"),
+        (pydantic.RootModel[dict[str, Renamed]], {}, {"secret": {"limit": "secret"}}, "$[].limit"),
+    ],
+)
+async def test_log_has_the_invalid_field_but_not_the_data(
+    kind: Any, valid: object, invalid: object, cause: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    await update(valid, invalid, kind)
+
+    assert cause in caplog.text
     assert "secret" not in caplog.text

@@ -2,10 +2,12 @@
 
 import json
 import math
+from codecs import BOM_UTF8
 from collections import Counter, deque
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
+from datetime import timedelta
 from enum import Enum
 from typing import Any
 from uuid import UUID, uuid4
@@ -109,6 +111,44 @@ class Lowered(pydantic.RootModel[dict[str, int]]):
         return {name.lower(): number for name, number in numbers.items()}
 
 
+@pydantic.dataclasses.dataclass
+class WithFieldInfo:
+    amount: int
+    currency: str = pydantic.Field(default="EUR", max_length=3)
+    tags: list[str] = pydantic.Field(default_factory=list)
+    code: int = pydantic.Field(default="7", validate_default=True)  # type: ignore[assignment]
+
+
+@pydantic.dataclasses.dataclass(config=pydantic.ConfigDict(validate_default=True))
+class ValidatedDataclass:
+    amount: int
+    ttl: timedelta = 60  # type: ignore[assignment]
+
+
+class Validated(pydantic.BaseModel, validate_default=True):
+    amount: int
+    ttl: timedelta = 60  # type: ignore[assignment]
+    currency: str = "eur"
+
+    @pydantic.field_validator("currency")
+    @classmethod
+    def upper(cls, currency: str) -> str:
+        return currency.upper()
+
+
+def upper(text: str, _owner: object) -> str:
+    return text.upper()
+
+
+@attrs.define
+class Converted:
+    amount: int
+    currency: str = attrs.field(default="eur", converter=str.upper)
+    tags: tuple[str, ...] = attrs.field(factory=list, converter=tuple)  # type: ignore[assignment]
+    region: str = attrs.field(default="eu", converter=attrs.Converter(upper, takes_self=True))  # type: ignore[misc]
+    unit: str = attrs.field(default=None, converter=attrs.converters.default_if_none("cent"))  # type: ignore[misc]
+
+
 YEN = New(5, "JPY")
 
 
@@ -140,6 +180,10 @@ async def deliver(kind: Any, value: object, workers_kind: Any, converter: Conver
         (WithId, WithId(5), Old, "$.id"),
         (WithAttrs, WithAttrs(5, is_live=False), Old, "$.is_live"),
         (Model, Model(amount=5, code="JPY"), Aliased, "$.code"),
+        (WithFieldInfo, WithFieldInfo(5, currency="JPY"), Old, "$.currency"),
+        (ValidatedDataclass, ValidatedDataclass(5, timedelta(1)), Old, "$.ttl"),
+        (Validated, Validated(amount=5, currency="jpy"), Old, "$.currency"),
+        (Converted, Converted(5, currency="jpy"), Old, "$.currency"),
     ],
 )
 async def test_item_whose_value_the_worker_would_drop_is_invalid(
@@ -161,6 +205,11 @@ async def test_item_whose_value_the_worker_would_drop_is_invalid(
         (WithConstants, WithConstants(5), Old, Old(5)),
         (WithAttrs, WithAttrs(5), Old, Old(5)),
         (Model, Model(amount=5), Aliased, Aliased(cents=5)),
+        (WithFieldInfo, WithFieldInfo(5), Old, Old(5)),
+        (ValidatedDataclass, ValidatedDataclass(5), Old, Old(5)),
+        (Validated, Validated(amount=5), Old, Old(5)),
+        (Validated, Validated(amount=5, currency="EUR"), Old, Old(5)),
+        (Converted, Converted(5), Old, Old(5)),
         (pydantic.RootModel[list[Model]], pydantic.RootModel[list[Model]]([Model(amount=5)]), list[Old], [Old(5)]),
         (dict[str, int], {f"N{n}": n for n in range(99)}, Lowered, Lowered({f"n{n}": n for n in range(99)})),
         (New, YEN, dict[str, Any], {"amount": 5, "currency": "JPY"}),
@@ -187,6 +236,41 @@ async def test_marking_calls_no_factory_that_has_an_effect() -> None:
         await deliver(Numbered, Numbered(5), Old)
 
     assert numbers == [1, 1]
+
+
+async def test_converter_that_replaces_none_by_a_factory_gives_a_value() -> None:
+    numbers = [1, 1, 1]
+
+    @attrs.define
+    class Numbered:
+        amount: int
+        number: int = attrs.field(default=None, converter=attrs.converters.default_if_none(factory=numbers.pop))  # type: ignore[misc]
+
+    with pytest.raises(InvalidRecord):
+        await deliver(Numbered, Numbered(5), Old)
+
+    assert numbers == [1, 1]
+
+
+@pytest.mark.parametrize(("start", "end"), [(b"", b"\n"), (b"", b"\r\n"), (BOM_UTF8, b""), (BOM_UTF8, b"\r\n")])
+async def test_mark_survives_a_byte_order_mark_and_a_line_break(start: bytes, end: bytes) -> None:
+    async def copy(value: New) -> bytes:
+        async with client_of(InlineServer()) as client:
+            await client.queue("/jobs", New).put(value)
+            async with client.queue("/jobs").take(timeout=0) as item:
+                return start + item.data + end
+
+    euro, yen = await copy(New(5)), await copy(YEN)
+
+    assert await deliver(bytes, euro, Old) == Old(5)
+    assert await deliver(bytes, yen, bytes) == yen
+    with pytest.raises(InvalidRecord, match="currency"):
+        await deliver(bytes, yen, Old)
+
+
+async def test_item_in_utf_16_is_invalid() -> None:
+    with pytest.raises(InvalidRecord):
+        await deliver(bytes, '{"amount":5}'.encode("utf-16"), Old)
 
 
 async def test_own_converter_that_respells_the_keys_loses_no_value() -> None:
