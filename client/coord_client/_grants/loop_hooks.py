@@ -52,9 +52,9 @@ class LoopHooks:
     def create_task(self, *arguments: Any, **options: Any) -> Task:
         return self._start_task(self._find_indexes(options.get("context")), arguments, options)
 
-    def create_task_for_block(self, coroutine: Coroutine[Any, Any, None], context: Context) -> Task:
+    def create_task_for_block(self, coroutine: Coroutine[Any, Any, None]) -> Task:
         """Start the task that runs the innermost block's own code. It is a step only of the blocks around that one."""
-        return self._start_task(self._find_indexes(None)[:-1], [coroutine], {"context": context})
+        return self._start_task(self._find_indexes(None)[:-1], [coroutine], {})
 
     def _start_task(self, indexes: Sequence[WorkIndex], arguments: Sequence[Any], options: dict[str, Any]) -> Task:
         if not indexes:

@@ -6,8 +6,8 @@ as a failed `TaskGroup` does before Python 3.13. None of that reaches the loop o
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from contextvars import copy_context
-from typing import TypeVar
+from contextvars import ContextVar, copy_context
+from typing import Any, TypeVar
 
 from coord_client._grants.blocks import current_holder, get_loop_hooks, task_holders
 from coord_client._runtime.ctrl_c import call_interruptibly
@@ -26,6 +26,7 @@ async def call_in_own_task(work: Callable[[A], Awaitable[T]], argument: A) -> T:
     errors: list[BaseException] = []
 
     holder = current_holder()
+    variables: dict[ContextVar[Any], object] = {}
 
     async def call() -> None:
         task_holders[asyncio.current_task()] = holder  # an eager task runs before its creator knows it
@@ -35,9 +36,10 @@ async def call_in_own_task(work: Callable[[A], Awaitable[T]], argument: A) -> T:
             errors.append(error)  # asyncio would raise `SystemExit` out of the event loop
             if isinstance(error, asyncio.CancelledError | GeneratorExit):
                 raise
+        finally:
+            variables.update(copy_context())  # a task factory with two parameters takes no `context`
 
-    context = copy_context()
-    task = get_loop_hooks().create_task_for_block(call(), context)
+    task = get_loop_hooks().create_task_for_block(call())
     try:
         await task
     except asyncio.CancelledError:
@@ -46,7 +48,7 @@ async def call_in_own_task(work: Callable[[A], Awaitable[T]], argument: A) -> T:
     finally:
         task_holders.pop(task, None)
 
-    for variable, value in context.items():
+    for variable, value in variables.items():
         variable.set(value)
     if errors:
         raise errors.pop()
