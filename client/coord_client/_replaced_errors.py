@@ -18,8 +18,10 @@ class ReplacedError(NamedTuple):
     """An error that the program was handling or cleaning up after when it was interrupted."""
 
     error: BaseException
+    is_passing: bool
+    """Whether the interrupted clause would have raised this error, or another error in its place."""
     is_uncaught: bool
-    """Whether the interrupted clause would have raised an error that no clause around it catches."""
+    """Whether the error is passing, and no clause around the interrupted clause catches it."""
 
 
 def find_replaced_errors(
@@ -33,7 +35,7 @@ def find_replaced_errors(
     link: BaseException | None = interruption
     while link is not None and link is not earlier_error:
         if is_failure(link):
-            yield ReplacedError(link, _is_uncaught(link, [*outer, *list_calls(interruption)]))
+            yield _examine(link, [*outer, *list_calls(interruption)])
         else:  # the block may have been interrupted several times
             if link is not interruption:
                 outer = [*outer, *list_calls(interruption)]
@@ -54,20 +56,20 @@ def list_calls(error: BaseException) -> list[TracebackType]:
     return calls
 
 
-def _is_uncaught(error: BaseException, calls: Sequence[TracebackType]) -> bool:
-    """Return whether the interrupted calls would have raised `error`, or another error in its place."""
-    if error.__traceback__ is None and isinstance(error, BaseExceptionGroup):
-        error = error.exceptions[0]  # `except*` has wrapped a single error
-    if error.__traceback__ is None:
-        return False
-    handling_frame = error.__traceback__.tb_frame  # the outermost frame that the error has reached
+def _examine(error: BaseException, calls: Sequence[TracebackType]) -> ReplacedError:
+    """Find out what the interrupted calls would have done with `error`."""
+    raised = error
+    if raised.__traceback__ is None and isinstance(raised, BaseExceptionGroup):
+        raised = raised.exceptions[0]  # `except*` has wrapped a single error
+    handling_frame = raised.__traceback__ and raised.__traceback__.tb_frame  # the outermost frame that it has reached
 
     for position in reversed(range(len(calls))):
         if calls[position].tb_frame is handling_frame:
             is_passing = Clauses(calls[position]).ends_by_raising()
             outer_calls = filter(_is_in_application, calls[: position + 1])
-            return is_passing and not any(Clauses(call).may_catch(error) for call in outer_calls)
-    return False
+            is_uncaught = is_passing and not any(Clauses(call).may_catch(raised) for call in outer_calls)
+            return ReplacedError(error, is_passing, is_uncaught)
+    return ReplacedError(error, is_passing=False, is_uncaught=False)
 
 
 def _is_in_application(call: TracebackType) -> bool:

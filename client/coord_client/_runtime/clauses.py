@@ -2,6 +2,7 @@
 
 import dis
 from bisect import bisect_right
+from contextlib import suppress
 from traceback import walk_stack
 from types import TracebackType
 from typing import Any, Final
@@ -43,16 +44,24 @@ class Clauses:
         handlers = self._list_handlers(self._position)
         if any(frame is self._frame for frame, _ in walk_stack(None)):  # it is still on its way through this function
             ahead = self._list_handlers(self._find_position(self._frame.f_lasti))
-            handlers = [handler for handler in handlers if handler not in ahead]
+            handlers = [handler for handler in handlers if handler not in ahead][:-1]  # the last one is running now
 
         for position in handlers:
             first, *second = (instruction.opname for instruction in self._instructions[position : position + 2])
             if second == ["WITH_EXCEPT_START"]:  # the context manager is gone by now
-                if "suppress" in self._frame.f_code.co_names:
+                if self._uses_suppress():
                     return True
             elif first == "PUSH_EXC_INFO" and _END_OF_HANDLING in self._find_reachable_operations(position, error):
                 return True
         return False
+
+    def _uses_suppress(self) -> bool:
+        """Return whether the function uses `contextlib.suppress`, under any name. An import is no use."""
+        aliases = {name for name, value in self._frame.f_globals.copy().items() if value is suppress}
+        loaded = (
+            use.argval for use in self._instructions if use.opname.startswith("LOAD") and use.opcode not in dis.hasconst
+        )
+        return not {"suppress", *aliases}.isdisjoint(loaded)
 
     def _find_position(self, offset: int) -> int:
         return bisect_right(self._offsets, offset) - 1  # a traceback can point into the cache behind an instruction

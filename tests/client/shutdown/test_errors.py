@@ -13,6 +13,7 @@ from contextlib import (
     AsyncExitStack,
     asynccontextmanager,
     contextmanager,
+    nullcontext,
     suppress,
 )
 from functools import partial
@@ -277,6 +278,14 @@ async def catch_by_suppress(fail: Fail) -> None:
         await hang_in_two_finally_clauses(fail)
 
 
+ignoring = suppress
+
+
+async def catch_by_an_alias_of_suppress(fail: Fail) -> None:
+    with ignoring(Failed):
+        await hang_in_finally(fail)
+
+
 async def catch_around_a_task_group(fail: Fail) -> None:
     try:
         await hang_in_a_task(fail)
@@ -286,7 +295,14 @@ async def catch_around_a_task_group(fail: Fail) -> None:
 
 @pytest.mark.parametrize(
     "catch",
-    [catch_in_the_same_function, catch_in_a_caller, catch_by_a_variable, catch_by_suppress, catch_around_a_task_group],
+    [
+        catch_in_the_same_function,
+        catch_in_a_caller,
+        catch_by_a_variable,
+        catch_by_suppress,
+        catch_by_an_alias_of_suppress,
+        catch_around_a_task_group,
+    ],
 )
 @on_both_backends
 async def test_error_on_its_way_to_a_clause_that_catches_it_is_only_logged(
@@ -296,6 +312,40 @@ async def test_error_on_its_way_to_a_clause_that_catches_it_is_only_logged(
         await catch(partial(run_under_lock, client))
 
     assert "in fail_in_the_grace_period" in caplog.text
+
+
+@on_both_backends
+async def test_error_outside_any_work_is_logged_if_its_cleanup_is_cut_off(caplog: pytest.LogCaptureFixture) -> None:
+    async def fail_without_a_lock() -> NoReturn:
+        terminate()
+        raise Failed
+
+    async with worker():
+        await catch_by_suppress(fail_without_a_lock)
+
+    assert "in fail_without_a_lock" in caplog.text
+
+
+@on_both_backends
+async def test_import_of_suppress_catches_nothing() -> None:
+    async def job(client: Client) -> None:
+        from contextlib import suppress  # noqa: F401
+
+        with nullcontext("suppress"):
+            await hang_in_finally(partial(run_under_lock, client))
+
+    with pytest.raises(Failed):
+        async with worker() as client:
+            await job(client)
+
+
+@on_both_backends
+async def test_suppress_beside_stop_on_signals_catches_nothing() -> None:
+    with pytest.raises(Failed):  # noqa: PT012
+        with suppress(KeyError):
+            raise KeyError
+        async with client_of(InlineServer()) as client, stop_on_signals(client):
+            await hang_in_finally(partial(run_under_lock, client))
 
 
 @on_both_backends
