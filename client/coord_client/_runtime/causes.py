@@ -1,0 +1,21 @@
+"""The errors from which an error stems."""
+
+from collections.abc import Iterator
+
+
+def walk_causes(error: BaseException | None) -> Iterator[BaseException]:
+    """Yield `error`, the errors that it was raised `from` or during whose handling it was raised, and so on.
+
+    >>> error = RuntimeError("gave up")
+    >>> error.__cause__, error.__context__ = TimeoutError(), KeyError()
+    >>> list(walk_causes(error))
+    [RuntimeError('gave up'), TimeoutError(), KeyError()]
+    """
+    seen = set()  # `raise … from` can close a circle
+    pending = [error]
+    while pending:
+        link = pending.pop()
+        if link is not None and id(link) not in seen:
+            seen.add(id(link))
+            yield link
+            pending += link.__context__, link.__cause__
