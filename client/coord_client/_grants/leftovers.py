@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from math import inf
 from typing import Final
 
 import anyio
@@ -20,6 +21,8 @@ from coord_client._runtime.event_loop import withdraw_cancellation_by_asyncio
 from coord_client._runtime.logs import log
 
 MAX_LINGER: Final = 30.0
+QUIET_LINGER: Final = 5.0
+"""Seconds after which lingering work is logged, and a program that is exiting cancels what `gather` has abandoned."""
 MAX_POLL_PAUSE: Final = 0.1
 
 _ADVICE: Final = "give blocking calls a timeout of their own, use a TaskGroup in place of gather, and fence the writes"
@@ -42,41 +45,62 @@ def _poll_pauses() -> Iterator[float]:
         pause = min(2 * pause, MAX_POLL_PAUSE)
 
 
-async def wait_for_leftovers(grant: GrantState, is_safe: Callable[[], bool], is_closed: Callable[[], bool]) -> None:
-    """Wait for the leftovers of a block that has just ended. Only their deadline and `is_closed` end the wait early.
+async def sleep_uncancelled(seconds: float) -> None:
+    """Sleep in a task that must outlast `asyncio.run`, which cancels all tasks, and then waits for threads."""
+    try:
+        await asyncio.sleep(seconds)
+    except asyncio.CancelledError:
+        withdraw_cancellation_by_asyncio()
 
-    `is_safe` returns whether the servers are known to keep other holders out.
+
+async def wait_for_leftovers(
+    grant: GrantState,
+    sleep: Callable[[float], Awaitable[None]],
+    *,
+    is_pointless: Callable[[], bool],
+    is_safe: Callable[[], bool] = lambda: True,
+    is_exiting: Callable[[], bool] = lambda: False,
+) -> None:
+    """Wait for the leftovers of a block or a function that has just ended, until their deadline or `is_pointless`.
+
+    `is_safe` returns whether the servers are known to keep other holders out. `is_exiting` returns whether the client
+    is being closed after a signal or an error, and its grace periods are over.
     """
     work = grant.work
     assert work is not None
     pauses = _poll_pauses()
-
-    async def wait_until(deadline: float, is_over: Callable[[], bool] = lambda: False) -> list[str]:
-        """Return the leftovers that are still running after the wait."""
-        while work.has_leftovers() and not is_closed():
-            if grant.now() >= deadline or is_over():
-                return work.describe_leftovers()
-            try:
-                await asyncio.sleep(min(next(pauses), deadline - grant.now()))
-            except asyncio.CancelledError:  # at its end, `asyncio.run` cancels all tasks, and then waits for threads
-                withdraw_cancellation_by_asyncio()
-        return []
-
-    # A loss stops what `gather` has abandoned, as it would have in the block.
     deadline = compute_linger_deadline(grant)
-    was_lost = grant.loss_reason is not None
-    names = await wait_until(deadline, lambda: was_lost or not is_safe())
-    if names and grant.now() < deadline:
-        work.cancel_abandoned(spares_cleanup=True)
-        if not was_lost:  # no `LockLost` tells the application
-            log.error("%r: it is lost while the work of its block still runs: %s", grant, list_names(names))
+    warn_at = grant.now() + QUIET_LINGER
+    is_lost = grant.loss_reason is not None
 
-    names = await wait_until(deadline)
-    if names:
-        log.error("%r: freeing it although the work of its block still runs: %s; %s", grant, list_names(names), _ADVICE)
-        if work.cancel_abandoned(spares_cleanup=False):
-            is_max_hold_over = grant.now() >= grant.life.hold_ends_at
-            await wait_until(grant.now() + (grant.loss_cleanup_time if is_max_hold_over else CLEANUP_AFTER_STOP))
+    def describe() -> str:
+        return list_names(work.describe_leftovers())
+
+    def must_wait() -> bool:
+        return work.has_leftovers() and not is_pointless()
+
+    if is_lost:  # a loss stops what `gather` has abandoned, as it would have in the block
+        work.cancel_abandoned(spares_cleanup=True)
+    while must_wait() and grant.now() < deadline:
+        if not is_lost and not is_safe():  # no `LockLost` tells the application
+            is_lost = True
+            log.error("%r: it is lost while the work of its block still runs: %s", grant, describe())
+            work.cancel_abandoned(spares_cleanup=True)
+        if grant.now() >= warn_at:
+            warn_at = inf
+            log.warning("%r: waiting for work that its block has given up: %s; %s", grant, describe(), _ADVICE)
+        if warn_at == inf and is_exiting() and (names := work.cancel_abandoned(spares_cleanup=True)):
+            log.warning("%r: closing the client cancels the rest of a failed gather: %s", grant, list_names(names))
+        await sleep(min(next(pauses), deadline - grant.now()))
+    if not must_wait():
+        return
+
+    log.error("%r: going on although the work of its block still runs: %s; %s", grant, describe(), _ADVICE)
+    if work.cancel_abandoned(spares_cleanup=False):
+        is_max_hold_over = grant.now() >= grant.life.hold_ends_at
+        deadline = grant.now() + (grant.loss_cleanup_time if is_max_hold_over else CLEANUP_AFTER_STOP)
+        while must_wait() and grant.now() < deadline:
+            await sleep(min(next(pauses), deadline - grant.now()))
 
 
 async def wait_for_blocks(
@@ -86,20 +110,27 @@ async def wait_for_blocks(
 
     Async code is cancelled, and gets its cleanup time. A thread cannot be interrupted in the middle of a step.
     """
+    # Once only daemon threads are left, the process is about to end, and they end with it.
+    is_process_ending = all(thread.daemon or not thread.is_alive() for thread in threading.enumerate())
     deadlines = {}
     for grant in grants:
         if grant.thread is None:
             deadlines[grant] = grant.compute_loss_cleanup_deadline()
-        elif grant.thread is not closing_thread:
+        elif grant.thread is not closing_thread and not is_process_ending:
             deadlines[grant] = compute_linger_deadline(grant)
 
     pauses = _poll_pauses()
+    warn_at = anyio.current_time() + QUIET_LINGER
     for grant, deadline in deadlines.items():
+        has_warned = False
         while grant.callers_in_block and (grant.thread is None or grant.thread.is_alive()) and not is_aborted():
             if grant.now() >= deadline:
                 if grant.thread is not None:
                     log.error("%r: freeing it, although the thread %s is still in its block", grant, grant.thread.name)
                 break
+            if grant.thread is not None and grant.now() >= warn_at and not has_warned:
+                has_warned = True
+                log.warning("%r: the close waits for the thread %s, which is in its block", grant, grant.thread.name)
             await anyio.sleep(min(next(pauses), deadline - grant.now()))
 
 

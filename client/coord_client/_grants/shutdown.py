@@ -94,6 +94,8 @@ class ClientShutdown:
         """Whether the client is closed as soon as its running work has ended."""
         self.is_finished = False
         """Whether the client is about to be closed, so that no runner may begin, and no block is waited for."""
+        self.is_left_by_error = False
+        """Whether an error, a cancellation or Ctrl-C has ended the block of `connect`."""
         self.is_aborted = False
         """Whether the close must not wait for work that ignores the end of its grant, as after a second Ctrl-C."""
         self.closing_thread: threading.Thread | None = None
@@ -120,6 +122,10 @@ class ClientShutdown:
     def are_all_tasks_cancelled(self) -> bool:
         """Whether asyncio has cancelled all tasks, as `asyncio.run` does at its end. No runner can prevent that."""
         return self.top_task is not None and self.top_task.cancelling() > 0
+
+    def is_exiting(self) -> bool:
+        """Return whether the client is being closed after a signal or an error, and its grace periods are over."""
+        return self.is_finished and (self.is_left_by_error or self.signal_block is not None)
 
     def stop_reaches(self, kind: GrantKind, blocks: Sequence[GrantState]) -> bool:
         """Return whether a stop of the client, or of one of `blocks`, reaches a grant of this kind inside them."""

@@ -27,7 +27,9 @@ from coord_client._runtime.asyncio_internals import (
     find_task_left_cancelling,
     find_waiters,
     is_abandoned_by_gather,
+    is_task,
 )
+from coord_client._runtime.causes import walk_causes
 
 if TYPE_CHECKING:
     from coord_client._grants.loop_hooks import LoopHooks
@@ -76,10 +78,14 @@ class WorkIndex:
         """Record the end of the block, in the task that leaves it with `error`."""
         self._is_open = False
         if self._steps:
-            self._was_interrupted = _stems_from_cancellation(error)
+            self._was_interrupted |= _stems_from_cancellation(error)
             self._steps.pop(asyncio.current_task(), None)  # type: ignore[arg-type]
         self.had_leftovers = self.has_leftovers()
         self.takes_steps = self.had_leftovers
+
+    def record_outcome(self, error: BaseException | None) -> None:
+        """In a block that calls its function again, record the error of the latest call; None while a call runs."""
+        self._was_interrupted = _stems_from_cancellation(error)
 
     # For the grant.
 
@@ -100,15 +106,17 @@ class WorkIndex:
 
     def find_tasks(self) -> list[Task]:
         """Return the running tasks, also those in the background."""
-        return [future for future in list(self._steps) if isinstance(future, asyncio.Task) and not future.done()]
+        return [future for future in list(self._steps) if is_task(future) and not future.done()]
 
-    def cancel_abandoned(self, *, spares_cleanup: bool) -> bool:
-        """Cancel the leftovers that `gather` has abandoned. Return whether there were any."""
-        abandoned = [(future, step) for future, step in self._find_leftovers() if is_abandoned_by_gather(future)]
-        for future, step in abandoned:
-            if not (spares_cleanup and _is_cancelled(future, step)):
+    def cancel_abandoned(self, *, spares_cleanup: bool) -> list[str]:
+        """Cancel the leftovers that `gather` has abandoned, and return their names."""
+        names = []
+        for future, step in self._find_leftovers():
+            if is_abandoned_by_gather(future) and not (spares_cleanup and _is_cancelled(future, step)):
+                self._was_interrupted = True  # the task may be waiting in a `shield`
                 future.cancel()
-        return bool(abandoned)
+                names.append(_describe(future, step))
+        return names
 
     def on_lock_requested(self) -> None:
         """Record that the running task asks for the lock of this block, so that the two do not wait for each other."""
@@ -125,11 +133,7 @@ class WorkIndex:
 
     def find_cancelled_with_block(self) -> set[Task]:
         """Return the leftover tasks that the block's cancellation has reached."""
-        return {
-            task
-            for task, step in self._find_leftovers()
-            if isinstance(task, asyncio.Task) and _is_cancelled_with_block(task, step)
-        }
+        return {task for task, step in self._find_leftovers() if is_task(task) and _is_cancelled_with_block(task, step)}
 
     def _find_leftovers(self) -> list[tuple[Future, _Step]]:
         """Return the running leftovers. After the end of the block, also forget the background work."""
@@ -213,14 +217,14 @@ class WorkIndex:
 
 
 def _stems_from_cancellation(error: BaseException | None) -> bool:
-    """Return whether an error is a cancellation, or was raised in its place, as by a timeout."""
-    while error is not None and not isinstance(error, asyncio.CancelledError | TimeoutError):
-        error = error.__context__
-    return error is not None
+    """Return whether an error is a cancellation, or was raised in its place, as by a timeout or a task group."""
+    return any(
+        isinstance(cause, asyncio.CancelledError | TimeoutError | BaseExceptionGroup) for cause in walk_causes(error)
+    )
 
 
 def _is_cancelled(future: Future, step: _Step) -> bool:
-    return future.cancelling() > step.stale_cancellations if isinstance(future, asyncio.Task) else future.cancelled()
+    return future.cancelling() > step.stale_cancellations if is_task(future) else future.cancelled()
 
 
 def _is_cancelled_with_block(task: Task, step: _Step) -> bool:
@@ -228,7 +232,7 @@ def _is_cancelled_with_block(task: Task, step: _Step) -> bool:
 
 
 def _describe(future: Future, step: _Step) -> str:
-    if isinstance(future, asyncio.Task):
+    if is_task(future):
         return f"the task {getattr(future.get_coro(), '__qualname__', future.get_name())}"
     return _describe_call(step.function)
 

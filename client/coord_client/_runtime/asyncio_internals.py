@@ -15,13 +15,18 @@ from contextvars import Context
 from functools import partial
 from inspect import CO_ASYNC_GENERATOR
 from types import AsyncGeneratorType, CoroutineType, FrameType, FunctionType
-from typing import Any, TypeAlias
+from typing import Any, TypeAlias, TypeGuard
 
 import anyio.lowlevel
 
 Future: TypeAlias = "asyncio.Future[Any]"
 Task: TypeAlias = "asyncio.Task[Any]"
 Job: TypeAlias = "concurrent.futures.Future[Any]"
+
+
+def is_task(value: object) -> TypeGuard[Task]:
+    """Like `isinstance(value, asyncio.Task)`, but also after nest_asyncio has replaced that class."""
+    return asyncio.isfuture(value) and hasattr(value, "get_coro")
 
 
 # Who waits for a future.
@@ -43,7 +48,7 @@ def _find_waiter(awaited: Future) -> Task | None:
     for future in futures:  # the list grows; a shield and its inner future refer to each other
         for callback, _ in _get_callbacks(future):
             owner = getattr(callback, "__self__", None)
-            if isinstance(owner, asyncio.Task):
+            if is_task(owner):
                 return owner
         futures += [relay for relay in _find_relays(future) if relay not in futures]
     return None
@@ -64,7 +69,7 @@ def _find_relays(future: Future, function_name: str = "") -> list[Future]:
     """Return the futures to which functions of `asyncio.tasks` are going to report the end of `future`."""
     relays = []
     for value in _find_captured(future, "asyncio.tasks", function_name):
-        if isinstance(value, asyncio.Future) and not isinstance(value, asyncio.Task) and value is not future:
+        if asyncio.isfuture(value) and not is_task(value) and value is not future:
             relays.append(value)
     return relays
 
@@ -139,7 +144,7 @@ class AnyioThreads:
         functions = []
         for frame in filter(None, map(self._main_frames.get, busy)):
             match frame.f_locals.get("item"):
-                case (Context() as context, function, _, asyncio.Future() as future, _) if is_wanted(context):
+                case (Context() as context, function, _, future, _) if asyncio.isfuture(future) and is_wanted(context):
                     if future.cancelled() or not (future.done() or _find_waiter(future)):
                         functions.append(function)
         return functions

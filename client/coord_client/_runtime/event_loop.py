@@ -13,7 +13,7 @@ from typing import Final, Protocol, Self, TypeVar
 import anyio
 
 from coord_client._runtime import forks
-from coord_client._runtime.asyncio_internals import find_waiters
+from coord_client._runtime.asyncio_internals import find_waiters, is_task
 from coord_client._runtime.streams import Stream
 from coord_client._runtime.timeouts import RequireAnswer
 
@@ -77,7 +77,7 @@ def current_task() -> object:
 def find_waiting_tasks() -> Sequence[object]:
     """Return the tasks that wait for the result of the running task, the nearest first. trio has no such tasks."""
     task = current_task()
-    return find_waiters(task) if isinstance(task, asyncio.Task) else ()
+    return find_waiters(task) if is_task(task) else ()
 
 
 def is_cancelled_by_asyncio() -> bool:

@@ -44,6 +44,7 @@ from anyio.abc import TaskGroup
 
 from coord_client._checks import Check
 from coord_client._grants.grant import GrantKind, require_grace_period
+from coord_client._grants.leftovers import wait_for_leftovers
 from coord_client._grants.own_task import call_in_own_task
 from coord_client._grants.runner import Runner, keep_running, require_async, takes_work
 from coord_client._operations.base_client import BaseClient
@@ -198,7 +199,7 @@ class Partitioner(Generic[Id]):
         """Run `work` under the partition's lock, until this call is cancelled."""
 
         async def work_and_keep(owned: Partition[Id]) -> None:
-            await keep_running(owned.path, partial(call_in_own_task, work, owned), owned.should_stop, owned.sleep)
+            await keep_running(owned.path, partial(_call_after_leftovers, work, owned), owned.should_stop, owned.sleep)
             if not owned.should_stop():
                 log.info("%s: the work has returned, and this worker keeps the partition", owned.path)
             await owned.wait_for_stop()
@@ -278,6 +279,23 @@ class Partitioner(Generic[Id]):
         )
         with suppress(NoNode, NodeExists, BadVersion):  # the caller reads everything again
             await self._client.transaction(Check(membership.path), write)
+
+
+async def _call_after_leftovers(work: Callable[[Partition[Id]], Awaitable[object]], owned: Partition[Id]) -> None:
+    """Call `work` once the leftovers of its previous call have ended. Unlike a leader, it keeps its grant meanwhile."""
+    index = owned._grant.work
+    if index is not None and index.has_leftovers():
+        await wait_for_leftovers(owned._grant, owned.sleep, is_pointless=owned.should_stop)
+        if owned.should_stop():
+            return
+    if index is not None:
+        index.record_outcome(None)
+    try:
+        await call_in_own_task(work, owned)
+    except BaseException as error:
+        if index is not None:
+            index.record_outcome(error)
+        raise
 
 
 class _Share(Generic[Id]):

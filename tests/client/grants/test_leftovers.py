@@ -3,6 +3,7 @@
 import asyncio
 import gc
 import logging
+import signal
 import threading
 import time
 import weakref
@@ -12,7 +13,7 @@ from contextlib import suppress
 import anyio
 import pytest
 
-from coord_client import LockLost, WaitTimeout, connect, sync
+from coord_client import LockLost, WaitTimeout, connect, stop_on_signals, sync
 from tests.client.backends import on_asyncio, on_both_backends
 from tests.client.grants.kinds import GRANTS
 from tests.client.inline_server import InlineServer
@@ -75,6 +76,26 @@ async def timeout_in_shielded_gather():
     await asyncio.wait_for(asyncio.shield(asyncio.gather(upload(), upload(1))), 0.5)
 
 
+async def shield_in_a_failed_group():
+    async def save():
+        await asyncio.shield(upload())
+
+    async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(save())
+        tasks.create_task(fail())
+
+
+async def error_from_the_timeout_of_a_shield():
+    try:
+        await timeout_in_shield()
+    except TimeoutError as error:
+        timeout = error
+    try:
+        raise OSError
+    except OSError:
+        raise KeyError from timeout
+
+
 async def cancelled_task():
     task = asyncio.create_task(upload(600, cleanup=6.5))
     try:
@@ -91,20 +112,22 @@ async def leftover_of_a_leftover():
     await asyncio.gather(late(), fail())
 
 
-@pytest.mark.parametrize(
-    "work",
-    [
-        failed_gather,
-        failed_outer_gather,
-        failed_gather_in_a_task,
-        failed_gather_of_a_shield,
-        timeout_in_gather,
-        timeout_in_shield,
-        timeout_in_shielded_gather,
-        cancelled_task,
-        leftover_of_a_leftover,
-    ],
-)
+WORK = [
+    failed_gather,
+    failed_outer_gather,
+    failed_gather_in_a_task,
+    failed_gather_of_a_shield,
+    timeout_in_gather,
+    timeout_in_shield,
+    timeout_in_shielded_gather,
+    shield_in_a_failed_group,
+    error_from_the_timeout_of_a_shield,
+    cancelled_task,
+    leftover_of_a_leftover,
+]
+
+
+@pytest.mark.parametrize("work", WORK)
 @pytest.mark.parametrize("next_holder", ["rival", "same object"])
 @on_asyncio
 async def test_statement_ends_at_once_and_the_next_holder_waits(work, next_holder, caplog):
@@ -112,7 +135,7 @@ async def test_statement_ends_at_once_and_the_next_holder_waits(work, next_holde
     async with client_of(server) as client, client_of(server) as rival:
         lock = client.lock("/lock")
         began = anyio.current_time()
-        with pytest.raises((KeyError, TimeoutError)):
+        with pytest.raises((KeyError, TimeoutError, ExceptionGroup)):
             async with lock as held:
                 await work()
         assert anyio.current_time() - began == pytest.approx(0.5, abs=0.1)
@@ -121,6 +144,92 @@ async def test_statement_ends_at_once_and_the_next_holder_waits(work, next_holde
         async with rival.lock("/lock") if next_holder == "rival" else lock:
             assert anyio.current_time() - began == pytest.approx(7.1, abs=0.11)
     assert not errors_in(caplog)
+
+
+@pytest.mark.parametrize(("seconds", "warnings"), [(5, 0), (25, 1)])
+@on_asyncio
+async def test_long_wait_logs_one_warning_that_names_the_work(seconds, warnings, caplog):
+    async with client_of(InlineServer()) as client:
+        with suppress(KeyError):
+            async with client.lock("/lock"):
+                await asyncio.gather(upload(seconds), fail())
+
+    assert [(record.levelname, "upload" in record.message) for record in caplog.records] == [
+        ("WARNING", True)
+    ] * warnings
+
+
+@pytest.mark.parametrize("work", WORK)
+@on_asyncio
+async def test_function_of_a_partition_starts_again_after_its_leftovers(work):
+    async def consume(partition):
+        starts.append(anyio.current_time())
+        if len(starts) == 1:
+            await work()
+
+    starts = []
+    async with client_of(InlineServer()) as client, client.partitions("/group", [0]).running(consume):
+        await asyncio.sleep(10)
+
+    assert starts[1] - starts[0] == pytest.approx(7.1, abs=0.11)
+
+
+@pytest.mark.parametrize("work", [failed_gather, timeout_in_shield])
+@on_asyncio
+async def test_partition_that_is_stopped_during_that_wait_still_outlives_the_leftovers(work):
+    async def consume(partition):
+        paths.append(partition.path)
+        await work()
+
+    paths = []
+    async with client_of(InlineServer()) as client:
+        async with client.partitions("/group", [0]).running(consume):
+            await asyncio.sleep(3)
+
+        [path] = paths
+        assert await measure_wait(client, path) == pytest.approx(4, abs=0.2)
+
+
+async def close_with(ending, step):
+    """Leave `step` to a failed `gather`, and close the client. Return the seconds that all of it takes."""
+    began = anyio.current_time()
+    with suppress(KeyError, TimeoutError, SystemExit):
+        async with asyncio.timeout(None) as limit, client_of(InlineServer()) as client, stop_on_signals(client):
+            with suppress(KeyError):
+                async with client.lock("/lock"):
+                    await asyncio.gather(step, fail())
+            if ending == "signal":
+                signal.raise_signal(signal.SIGTERM)
+            elif ending == "cancellation":
+                limit.reschedule(0)
+            elif ending is not None:
+                raise ending
+            await asyncio.sleep(1)
+    return anyio.current_time() - began
+
+
+@pytest.mark.parametrize("ending", [KeyError, SystemExit(3), "signal", "cancellation"])
+@on_asyncio
+async def test_close_after_a_signal_or_an_error_cancels_the_rest_of_a_gather_after_5_s(ending, caplog):
+    endless = asyncio.sleep(600)
+
+    assert await close_with(ending, endless) == pytest.approx(5.6, abs=0.2)
+    assert [record.levelname for record in caplog.records] == ["WARNING", "WARNING"]
+
+
+@pytest.mark.parametrize("ending", [None, SystemExit(0)])
+@on_asyncio
+async def test_any_other_close_lets_the_rest_of_a_gather_finish(ending):
+    assert await close_with(ending, upload(20)) == pytest.approx(20, abs=0.2)
+
+
+@on_asyncio
+async def test_close_after_an_error_waits_for_the_shielded_step_of_a_task_that_it_cancels():
+    async def pay():
+        await asyncio.shield(upload(20))
+        await asyncio.sleep(600)
+
+    assert await close_with(KeyError, pay()) == pytest.approx(20, abs=0.2)
 
 
 @pytest.mark.parametrize("grant", GRANTS)

@@ -34,6 +34,22 @@ def forgets_to_close(server: str) -> None:
     threading.Thread(target=change.wait, daemon=True).start()
 
 
+def closes_at_the_exit_beside_a_daemon_thread(server: str) -> None:
+    """Close the client in an exit handler, while a daemon thread hangs in the block of a lock."""
+
+    def hold() -> None:
+        with client.lock("/lock"):
+            is_holding.set()
+            threading.Event().wait()
+
+    client = connect(server)
+    atexit.register(client.close)
+    client.create("/mine", ephemeral=True)
+    is_holding = threading.Event()
+    threading.Thread(target=hold, daemon=True).start()
+    is_holding.wait()
+
+
 def fails_while_holding(server: str) -> None:
     """Raise an error while holding a lock. Exits with status 3."""
     client = connect(server)

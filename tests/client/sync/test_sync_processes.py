@@ -53,7 +53,12 @@ def end_of(process: "subprocess.Popen[str]") -> tuple[int, str, str]:
 
 
 @pytest.mark.parametrize(
-    ("program", "status"), [(sync_programs.forgets_to_close, 0), (sync_programs.fails_while_holding, 3)]
+    ("program", "status"),
+    [
+        (sync_programs.forgets_to_close, 0),
+        (sync_programs.closes_at_the_exit_beside_a_daemon_thread, 0),
+        (sync_programs.fails_while_holding, 3),
+    ],
 )
 def test_sessions_are_closed_when_the_interpreter_exits(
     program: Callable[[str], None], status: int, server: str, client: Client
@@ -63,7 +68,7 @@ def test_sessions_are_closed_when_the_interpreter_exits(
         code, output, errors = end_of(process)
 
     assert (code, output) == (status, "")
-    warnings = 1 if program is sync_programs.forgets_to_close else 0
+    warnings = 0 if program is sync_programs.fails_while_holding else 1
     assert len(errors.splitlines()) == errors.count("cuts off the holders of </lock") == warnings
     assert client.exists("/mine") is None
     assert client.get_children("/lock") == []

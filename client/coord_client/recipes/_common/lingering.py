@@ -7,7 +7,7 @@ import anyio
 
 from coord_client._grants.blocks import shield_deletion
 from coord_client._grants.grant import GrantState, min_margin
-from coord_client._grants.leftovers import wait_for_leftovers
+from coord_client._grants.leftovers import sleep_uncancelled, wait_for_leftovers
 from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.event_loop import new_event
 
@@ -40,7 +40,13 @@ def free_after_leftovers(
     async def linger() -> None:
         try:
             with anyio.CancelScope(shield=True):
-                await wait_for_leftovers(grant, is_safe, lambda: session.is_closed)
+                await wait_for_leftovers(
+                    grant,
+                    sleep_uncancelled,
+                    is_pointless=lambda: session.is_closed,
+                    is_safe=is_safe,
+                    is_exiting=session.shutdown.is_exiting,
+                )
                 work_ended.set()
                 await free()
         finally:
