@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from functools import partial
 from typing import Any
 
-from coord_client.recipes._fields import find_objects
+from coord_client._codec.fields import find_objects
 from coord_client.recipes.queue._producer import Encoded, Producer
 from coord_client.recipes.replicated._record_type import RecordType
 from coord_client.recipes.replicated._unknown_fields import DecodedRecord, format_json

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast, overload
 import anyio
 
 from coord_client._checks import Check
+from coord_client._codec.factory import build_codec
 from coord_client._grants.blocks import current_blocks, is_in_cancelled_block, on_behalf_of
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import build_fence_checks
@@ -22,7 +23,6 @@ from coord_client._runtime.retry import repeat_until_closed, retry_forever
 from coord_client._runtime.streams import Stream
 from coord_client._runtime.timeouts import REPLY_TIMEOUT, RequireAnswer, request_deadline, within
 from coord_client._session.session_state import SessionState
-from coord_client.recipes._codec import build_codec
 from coord_client.recipes._common.background import running
 from coord_client.recipes._common.recovery import delete_eventually
 from coord_client.recipes.replicated._batch import Update

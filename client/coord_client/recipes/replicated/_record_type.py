@@ -6,8 +6,8 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Generic, TypeVar, get_origin
 
-from coord_client.recipes._codec import Codec
-from coord_client.recipes._fields import fields_of
+from coord_client._codec.base import Codec
+from coord_client._codec.fields import fields_of
 from coord_client.recipes.replicated._keys import escape
 from coord_protocol.errors import InvalidRecord
 from coord_protocol.paths import join

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator
 from functools import cached_property
 from typing import Any, NamedTuple
 
-from coord_client.recipes._fields import fields_of, find_objects
+from coord_client._codec.fields import fields_of, find_objects
 from coord_protocol.errors import InvalidRecord
 
 

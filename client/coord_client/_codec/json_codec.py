@@ -10,13 +10,13 @@ from typing import Any, Final, Generic, TypeVar
 
 import cattrs
 
-from coord_client.recipes._causes import MAX_NAMED_CAUSES, describe_error, describe_without_data
-from coord_client.recipes._codec import Settings
-from coord_client.recipes._converter import default_converter
-from coord_client.recipes._fields import list_default_flags
-from coord_client.recipes._ignored_keys import OPAQUE, find_ignored_keys
-from coord_client.recipes._near_misses import NearMiss, find_near_misses, find_resetting
-from coord_client.recipes._round_trip import UNWRITABLE, describe_loss
+from coord_client._codec.base import Settings
+from coord_client._codec.causes import MAX_NAMED_CAUSES, describe_error, describe_without_data
+from coord_client._codec.converter import default_converter
+from coord_client._codec.fields import list_default_flags
+from coord_client._codec.ignored_keys import OPAQUE, find_ignored_keys
+from coord_client._codec.near_misses import NearMiss, find_near_misses, find_resetting
+from coord_client._codec.round_trip import UNWRITABLE, describe_loss
 from coord_protocol.arguments import require_type
 from coord_protocol.errors import InvalidRecord
 from coord_protocol.marks import add_mark, read_flags, strip_mark

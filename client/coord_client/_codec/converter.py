@@ -21,7 +21,7 @@ import cattrs
 from cattrs.cols import list_structure_factory, mapping_structure_factory
 from cattrs.preconf.json import make_converter
 
-from coord_client.recipes._fields import MAX_CACHED_CLASSES, find_fields, is_model
+from coord_client._codec.fields import MAX_CACHED_CLASSES, find_fields, is_model
 
 _Hook = Callable[[Any, Any], Any]
 

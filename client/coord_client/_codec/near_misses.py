@@ -13,7 +13,7 @@ from collections.abc import Callable, Hashable, Mapping, Set
 from functools import cache
 from typing import Any, NamedTuple
 
-from coord_client.recipes._fields import (
+from coord_client._codec.fields import (
     Field,
     fields_of,
     find_field,
@@ -22,8 +22,8 @@ from coord_client.recipes._fields import (
     list_parts,
     unwrap_root,
 )
-from coord_client.recipes._ignored_keys import MAX_TRIALS, OPAQUE, Read, are_ignored
-from coord_client.recipes._spelling import find_similar_names
+from coord_client._codec.ignored_keys import MAX_TRIALS, OPAQUE, Read, are_ignored
+from coord_client._codec.spelling import find_similar_names
 
 _FindSimilar = Callable[[tuple[str, ...], tuple[str, ...]], list[tuple[str, str]]]
 

@@ -12,7 +12,7 @@ from typing import Any, Final, get_args, get_origin
 
 import cattrs
 
-from coord_client.recipes._fields import find_fields
+from coord_client._codec.fields import find_fields
 
 MAX_NAMED_CAUSES: Final = 3
 """Number of faulty fields or keys that one message names."""

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Mapping
 from datetime import datetime, time
 from typing import Any, Final, NamedTuple
 
-from coord_client.recipes._fields import fields_of, is_model
+from coord_client._codec.fields import fields_of, is_model
 
 UNWRITABLE: Final = "give each field a value of its annotated type"
 

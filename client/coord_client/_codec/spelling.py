@@ -7,7 +7,7 @@ from collections import defaultdict
 from functools import lru_cache
 from typing import Final
 
-from coord_client.recipes._fields import MAX_CACHED_CLASSES
+from coord_client._codec.fields import MAX_CACHED_CLASSES
 
 MIN_MISSPELLED_LETTERS: Final = 4
 """Length of the shortest word that can be misspelled. Shorter words, such as "ms" and "s", differ by design."""
