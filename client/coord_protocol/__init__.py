@@ -22,7 +22,7 @@ extensions/       opcodes from 1000 on: status, leases, named sessions, operator
 leases            the requests that hold a lock for a fixed time
 locks             the rule that decides who holds a lock, and the requests for locks
 queues            the znodes of a queue, and the requests for queues
-marks             the white space that says which fields of a JSON value have their defaults
+default_flags     the white space that says which fields of a JSON value have their defaults
 numbering         numbered writes, which take effect exactly once
 frames            lengths, headers, special xids
 policies          subtree policies: read consistency, chain and CRDT

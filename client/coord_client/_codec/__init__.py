@@ -10,9 +10,10 @@ The plain designs fail:
 - Ignoring every unknown key loses values in silence, as above.
 - Comparing the keys with the class's fields refuses valid data, because hooks and validators read other keys too.
 
-So a writer reads its value again before it stores it, and says which fields have only their defaults. A reader finds
-out which keys its class ignores, by decoding changed copies of the data. It refuses an item whose ignored key has a
-value, and reports a configuration whose ignored key resembles an absent field.
+So a writer reads its value again before it stores it, and says which fields have only their defaults: see
+`coord_protocol.default_flags`. A reader finds out which keys its class ignores, by decoding changed copies of the data.
+It refuses an item whose ignored key is not at its default, and reports a configuration whose ignored key resembles an
+absent field.
 
     factory        chooses the codec for a recipe's type
     base           the interface `Codec`

@@ -31,7 +31,7 @@ class Codec(Protocol[V]):
         """Return a new object for the data of a znode. Raises `InvalidRecord`."""
 
     def encode_item(self, path: str, value: V) -> bytes:
-        """Like `encode`, for an item of a queue. The data gets a mark: see `coord_protocol.marks`."""
+        """Like `encode`, for an item of a queue. The data gets the flags of `coord_protocol.default_flags`."""
 
     def decode_item(self, path: str, data: bytes) -> V:
         """Like `decode`, but also raise `InvalidRecord` if the value would lack a needed field."""
@@ -39,8 +39,8 @@ class Codec(Protocol[V]):
     def decode_settings(self, path: str, data: bytes, current: object) -> Settings:
         """Decode the data of a configuration that has the value `current`, or `...`, and check it for near misses."""
 
-    def mark(self, value: V, data: bytes, optional: Collection[str] = ()) -> bytes:
-        """Return `data`, which encodes `value`, with a mark. `optional` names further keys that readers may ignore."""
+    def add_default_flags(self, value: V, data: bytes, optional: Collection[str] = ()) -> bytes:
+        """Return `data`, which encodes `value`, with default flags. Readers may also ignore the `optional` keys."""
 
     def find_lost_fields(self, value: V, data: bytes) -> list[str]:
         """Return the locations of the needed fields of `data` that its decoded `value` lacks."""

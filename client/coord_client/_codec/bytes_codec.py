@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from coord_client._codec.base import Settings
-from coord_protocol.marks import strip_mark
+from coord_protocol.default_flags import strip_default_flags
 
 
 class BytesCodec:
@@ -25,16 +25,16 @@ class BytesCodec:
 
     def encode_item(self, path: str, value: bytes) -> bytes:
         data = self.encode(path, value)
-        own_mark = data[len(strip_mark(data)) :]  # as in a copy of `Item.data`
-        return data + own_mark  # repeated, because `decode_item` removes one mark
+        own_flags = data[len(strip_default_flags(data)) :]  # as in a copy of `Item.data`
+        return data + own_flags  # repeated, because `decode_item` removes them once
 
     def decode_item(self, path: str, data: bytes) -> bytes:
-        return strip_mark(data)
+        return strip_default_flags(data)
 
     def decode_settings(self, path: str, data: bytes, current: object) -> Settings:
         return Settings(data)
 
-    def mark(self, value: bytes, data: bytes, optional: Collection[str] = ()) -> bytes:
+    def add_default_flags(self, value: bytes, data: bytes, optional: Collection[str] = ()) -> bytes:
         return data
 
     def find_lost_fields(self, value: bytes, data: bytes) -> list[str]:

@@ -154,7 +154,7 @@ def _fold(key: str) -> str:
 
 
 def list_default_flags(value: object, plain: Any, optional: Collection[str]) -> list[bool]:
-    """Return the flags for the mark of `value`, whose parsed JSON is `plain`: see `coord_protocol.marks`.
+    """Return the default flags of `value`, whose parsed JSON is `plain`: see `coord_protocol.default_flags`.
 
     A key that belongs to no field is needed, unless it is in `optional`.
     """

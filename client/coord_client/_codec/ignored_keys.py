@@ -37,7 +37,7 @@ class _Key(NamedTuple):
 
 
 def find_ignored_keys(stored: Any, known: Any, default_flags: list[bool], read: Read) -> list[str]:
-    """Return the locations of the ignored keys, apart from those that have their defaults by the flags of a mark."""
+    """Return the locations of the ignored keys, apart from those that have their defaults by `default_flags`."""
     # The keys with one name are tried together, so that a long list of objects is not decoded once for each object.
     by_name: defaultdict[str, list[_Key]] = defaultdict(list)
     for key in _list_unwritten_keys(stored, known, "$", iter(default_flags)):

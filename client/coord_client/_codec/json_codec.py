@@ -18,8 +18,8 @@ from coord_client._codec.ignored_keys import OPAQUE, find_ignored_keys
 from coord_client._codec.near_misses import NearMiss, find_near_misses, find_resetting
 from coord_client._codec.round_trip import UNWRITABLE, describe_loss
 from coord_protocol.arguments import require_type
+from coord_protocol.default_flags import add_default_flags, read_default_flags, strip_default_flags
 from coord_protocol.errors import InvalidRecord
-from coord_protocol.marks import add_mark, read_flags, strip_mark
 
 V = TypeVar("V")
 
@@ -78,11 +78,11 @@ class JsonCodec(Generic[V]):
             raise InvalidRecord(path, f"{problem}; {UNWRITABLE}") from error
 
     def encode_item(self, path: str, value: V) -> bytes:
-        """Like `encode`, and mark the fields that have their defaults."""
-        return self.mark(value, self.encode(path, value))
+        """Like `encode`, and add the default flags."""
+        return self.add_default_flags(value, self.encode(path, value))
 
     def decode_item(self, path: str, data: bytes) -> V:
-        """Like `decode`, but also raise `InvalidRecord` if the value lacks a field that the mark says is needed."""
+        """Like `decode`, but also raise `InvalidRecord` if the value lacks a field that the flags say is needed."""
         value = self.decode(path, data)
         if lost := self.find_lost_fields(value, data):
             raise InvalidRecord(path, f"this release would ignore the value of {', '.join(lost[:3])}; {_UNDECLARED}")
@@ -104,19 +104,19 @@ class JsonCodec(Generic[V]):
         resetting = find_resetting(misses, value, current) if has_current else misses
         return Settings(... if resetting else value, *_describe_near_misses(path, resetting + misses))
 
-    def mark(self, value: V, data: bytes, optional: Collection[str] = ()) -> bytes:
-        """Return `data`, the JSON of `value`, with a mark. `optional` names further keys that readers may ignore."""
+    def add_default_flags(self, value: V, data: bytes, optional: Collection[str] = ()) -> bytes:
+        """Return `data`, the JSON of `value`, with default flags. Readers may also ignore the `optional` keys."""
         if b"{" not in data or data.startswith(b'"'):  # there are no keys
             return data
-        return add_mark(data, list_default_flags(value, _parse(data), optional))
+        return add_default_flags(data, list_default_flags(value, _parse(data), optional))
 
     def find_lost_fields(self, value: V, data: bytes) -> list[str]:
-        """Return the locations of the fields that the mark of `data` says are needed, and its decoded `value` lacks."""
-        flags = read_flags(data)
+        """Return the locations of the fields that are needed by the flags of `data`, and that `value` lacks."""
+        flags = read_default_flags(data)
         if flags is None:
             return []
         known = self._encode_if_possible(value)
-        if known is None or known == strip_mark(data):
+        if known is None or known == strip_default_flags(data):
             return []
         return find_ignored_keys(_parse(data), json.loads(known), flags, self._read)
 

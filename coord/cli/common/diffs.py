@@ -8,7 +8,7 @@ from typing import Final
 from coord.admin import PastChange, PastZnode
 from coord.cli.common.formatting import quantity
 from coord_client import EventType
-from coord_protocol.marks import strip_mark
+from coord_protocol.default_flags import strip_default_flags
 
 MAX_COMPARISONS: Final = 1_000_000
 """Limit for line comparisons in one diff (about 0.2 s). Beyond it, whole blocks are shown as removed and added."""
@@ -57,7 +57,7 @@ def format_diff(change: PastChange, max_bytes: int, max_lines: int) -> Iterator[
 
 
 def _data_or_empty(znode: PastZnode | None) -> bytes:
-    return strip_mark(znode.data) if znode and znode.data else b""
+    return strip_default_flags(znode.data) if znode and znode.data else b""
 
 
 def diff_lines(old: bytes, new: bytes) -> Iterator[str]:

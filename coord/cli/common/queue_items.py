@@ -5,7 +5,7 @@ from typing import Final
 from coord.admin.queues import ListedItem, QueueListing
 from coord.cli.common.formatting import count, duration
 from coord.cli.common.shortening import CUT, truncate
-from coord_protocol.marks import strip_mark
+from coord_protocol.default_flags import strip_default_flags
 
 ITEM_HEADINGS: Final = ("name", "state", "age", "attempt", "holder", "error", "data")
 
@@ -28,7 +28,7 @@ def format_item_cells(item: ListedItem) -> tuple[str, ...]:
         return info.name, item.state, "", "", "", "", "(hidden by its ACL)"
 
     data_start = info.data or b""
-    data = strip_mark(data_start).decode(errors="backslashreplace")
+    data = strip_default_flags(data_start).decode(errors="backslashreplace")
     if info.data_length > len(data_start):
         data += CUT
     return (

@@ -23,8 +23,8 @@ from coord.cli.common.znode_paths import znode_path
 from coord.cli.znodes.children import Child, read_past_children, read_present_children
 from coord_client import Client
 from coord_client._runtime.concurrency import for_each
+from coord_protocol.default_flags import strip_default_flags
 from coord_protocol.errors import NoAuth, NoNode
-from coord_protocol.marks import strip_mark
 from coord_protocol.paths import join
 from coord_protocol.printable import printable
 
@@ -115,7 +115,7 @@ def _format_value(data: bytes) -> str:
     >>> print(_format_value(b"one\ttwo\n\x1b[2J\xff\n"))
     one\ttwo\n\x1b[2J\xff
     """
-    text = strip_mark(data).removesuffix(b"\n").decode(errors="backslashreplace")
+    text = strip_default_flags(data).removesuffix(b"\n").decode(errors="backslashreplace")
     return _CONTROL_CHARACTERS.sub(lambda found: printable(found[0]), text)
 
 

@@ -37,7 +37,7 @@ from coord.cli.common.znode_documents import data_document
 from coord.cli.common.znode_paths import parse_item_name, path_argument
 from coord_client import Client
 from coord_client._runtime.concurrency import for_each
-from coord_protocol.marks import strip_mark
+from coord_protocol.default_flags import strip_default_flags
 from coord_protocol.paths import join
 from coord_protocol.printable import printable
 from coord_protocol.queues import DEAD, ITEMS, Settlement, is_item_name
@@ -159,7 +159,7 @@ def _build_listing_document(path: str, listing: QueueListing, *, is_truncated: b
 
 def _build_item_document(item: ListedItem) -> dict[str, Any]:
     info = item.info
-    data_start = strip_mark(info.data or b"")
+    data_start = strip_default_flags(info.data or b"")
     data_length = info.data_length - len(info.data or b"") + len(data_start)
     if data_length > len(data_start):
         # Truncation may have split the last character. Drop that fragment, so that the text is not shown as binary.

@@ -25,8 +25,8 @@ from coord.platform import IS_UNIX
 from coord.platform.environment import read_caller_environment
 from coord.platform.process import with_descendants
 from coord_client import Client, SessionState, Znode
+from coord_protocol.default_flags import strip_default_flags
 from coord_protocol.errors import NoNode
-from coord_protocol.marks import strip_mark
 from coord_protocol.printable import printable
 
 KILL_AFTER: Final = 2.0  # seconds between SIGTERM and SIGKILL for a command that runs when the watch ends
@@ -206,7 +206,7 @@ async def _print_event(event: _Event, *, as_json: bool) -> None:
     }
     if event.znode is not None:
         # The data is quoted, so that it cannot forge further lines.
-        words.append(json.dumps(strip_mark(event.znode.data).decode(errors="backslashreplace")))
+        words.append(json.dumps(strip_default_flags(event.znode.data).decode(errors="backslashreplace")))
         document |= {**data_document(event.znode.data), "stat": stat_document(event.znode.stat)}
     print_lines([json.dumps(document) if as_json else " ".join(words)])
 

@@ -6,8 +6,8 @@ from coord_client import ACL, Client, Create
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
 from coord_client.sync import connect
+from coord_protocol.default_flags import add_default_flags
 from coord_protocol.extensions.children import ChildrenData
-from coord_protocol.marks import add_mark
 from coord_protocol.records import Permission
 from coord_protocol.requests import DeleteRequest, OpCode
 from tests.cli.commands import Shell
@@ -22,7 +22,7 @@ def test_each_child_is_one_line_and_json_is_exact(shell: Shell) -> None:
         client.create("/d/ephemeral", b"10.0.0.7:80\n", ephemeral=True)
         client.create("/d/hidden", b"secret", acl=[ACL(int(Permission.WRITE), "world", "anyone")])
         client.create("/d/lines", "é\nforged\t\x1b[2J\u2028".encode())
-        client.create("/d/marked", add_mark(rb'{"a":"\""}', [True]))
+        client.create("/d/marked", add_default_flags(rb'{"a":"\""}', [True]))
 
         listed = shell.ask("ls", "--data", "/d")
         documents = shell.ask("ls", "--data", "--json", "/d").document

@@ -78,7 +78,7 @@ def test_list_shows_the_values_of_each_state(shell: Shell, jobs: Queue[bytes]) -
     assert re.search(rf"{delayed} +delayed, due in (1h59m|2h00m)", table.text)
 
 
-def test_mark_of_an_item_is_not_shown(shell: Shell, client: Client) -> None:
+def test_default_flags_of_an_item_are_not_shown(shell: Shell, client: Client) -> None:
     name = client.queue("/jobs", dict[str, int]).put({"pages": 3})
 
     [item] = shell.ask("queue", "list", "/jobs", "--json").document["items"]

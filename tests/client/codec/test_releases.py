@@ -218,13 +218,13 @@ async def test_item_whose_value_the_worker_would_drop_is_invalid(
         (str, "{", str, "{"),
     ],
 )
-async def test_item_that_loses_no_marked_value_is_delivered(
+async def test_item_that_loses_no_needed_value_is_delivered(
     kind: Any, value: object, workers_kind: Any, expected: object
 ) -> None:
     assert await deliver(kind, value, workers_kind) == expected
 
 
-async def test_marking_calls_no_factory_that_has_an_effect() -> None:
+async def test_default_flags_call_no_factory_that_has_an_effect() -> None:
     numbers = [1, 1, 1]
 
     @dataclass
@@ -253,7 +253,7 @@ async def test_converter_that_replaces_none_by_a_factory_gives_a_value() -> None
 
 
 @pytest.mark.parametrize(("start", "end"), [(b"", b"\n"), (b"", b"\r\n"), (BOM_UTF8, b""), (BOM_UTF8, b"\r\n")])
-async def test_mark_survives_a_byte_order_mark_and_a_line_break(start: bytes, end: bytes) -> None:
+async def test_default_flags_survive_a_byte_order_mark_and_a_line_break(start: bytes, end: bytes) -> None:
     async def copy(value: New) -> bytes:
         async with client_of(InlineServer()) as client:
             await client.queue("/jobs", New).put(value)
@@ -308,7 +308,7 @@ async def test_worker_whose_converter_cannot_encode_loses_no_value() -> None:
 
 
 @in_every_way(extensions=True)
-async def test_mark_survives_a_retry_a_dead_letter_and_a_copy(world: ClientWorld) -> None:
+async def test_default_flags_survive_a_retry_a_dead_letter_and_a_copy(world: ClientWorld) -> None:
     async with world.connect() as client:
         await client.queue("/jobs", New).put(YEN)
         old = client.queue("/jobs", Old, max_attempts=2, retry_delay=0)
@@ -380,7 +380,7 @@ async def test_record_changes_its_class_only_if_its_unknown_fields_have_their_de
         assert old["k"] == Paid("a")
 
 
-async def test_registered_record_has_a_mark() -> None:
+async def test_registered_record_has_default_flags() -> None:
     async with (
         client_of(InlineServer()) as client,
         client.replicated("/r", New | Paid) as new,
@@ -391,7 +391,7 @@ async def test_registered_record_has_a_mark() -> None:
             await old.set("k", Paid("a"))
 
 
-async def test_record_with_a_fixed_class_has_no_mark() -> None:
+async def test_record_with_a_fixed_class_has_no_default_flags() -> None:
     async with old_release(New, YEN, Old) as (client, _):
         assert (await client.get("/r/k")).data == b'{"amount":5,"currency":"JPY"}'
 

@@ -17,8 +17,8 @@ from coord_client.recipes.replicated._moment import HIDDEN, Moment, StoredRecord
 from coord_client.recipes.replicated._record_type import RecordType
 from coord_client.recipes.replicated._unknown_fields import DecodedRecord, UnknownFields
 from coord_protocol.arguments import require_type, wrong_type
+from coord_protocol.default_flags import strip_default_flags
 from coord_protocol.errors import InvalidRecord, NoAuth
-from coord_protocol.marks import strip_mark
 from coord_protocol.paths import join
 
 V = TypeVar("V")
@@ -272,7 +272,7 @@ class Draft(CallbackArgument, MutableMapping[str, V]):
         known = self._type.codec.encode_unchecked(path, value)
         record = DecodedRecord(key, value, known)
         # The JSON may also differ only in its formatting.
-        if known != strip_mark(data) and (unknown := UnknownFields(path, data, known)):
+        if known != strip_default_flags(data) and (unknown := UnknownFields(path, data, known)):
             needed = tuple(self._type.codec.find_lost_fields(value, data))
             record = DecodedRecord(key, value, known, unknown, needed, unknown.find_nested_objects(value))
             self._has_unknown_fields = True
@@ -289,7 +289,7 @@ class Draft(CallbackArgument, MutableMapping[str, V]):
         assert stored is not None, "a decoded record exists"
         if data != self._decoded[key].known:
             return False
-        return data == strip_mark(stored) or self._type.decode(key, stored) == self._values[key]
+        return data == strip_default_flags(stored) or self._type.decode(key, stored) == self._values[key]
 
     def _collect_writes(self) -> None:
         """Store the changed records and the jobs in the attempt. Raises `InvalidRecord`."""
@@ -331,12 +331,12 @@ class Draft(CallbackArgument, MutableMapping[str, V]):
         return sources
 
     def _complete(self, key: str, data: bytes, source: DecodedRecord | None) -> bytes:
-        """Add the unknown fields of `source`, and a mark, to the new data of a record. Raises `InvalidRecord`."""
+        """Add the unknown fields of `source`, and default flags, to a record's new data. Raises `InvalidRecord`."""
         value = self._values[key]
         if source is None or source.unknown is None or key in self._dropped:
-            return self._type.mark(value, data)
+            return self._type.add_default_flags(value, data)
         merged = source.unknown.merge_into(key, data, partial(self._type.decodes_to, value))
-        return self._type.mark(value, merged, source.list_optional_names())
+        return self._type.add_default_flags(value, merged, source.list_optional_names())
 
     def _refuse_lost_fields(
         self, changes: Writes, read_records: dict[str, DecodedRecord], sources: dict[str, DecodedRecord]

@@ -72,5 +72,5 @@ class Job:
             # The added fields are optional. They may have been removed from the class, so that no worker knows them.
             data = format_json(self._plain)
             codec = self._producer.codec
-            marked = codec.mark(codec.decode(self._producer.directory, data), data, added_names)
-            self.operations = self._build_operations(Encoded([marked]))
+            flagged = codec.add_default_flags(codec.decode(self._producer.directory, data), data, added_names)
+            self.operations = self._build_operations(Encoded([flagged]))

@@ -368,7 +368,7 @@ class Replicated(Generic[V]):
         if key in registrations.by_key:
             raise ValueError(f"{self.path}: this replica has registered {key!r} already; change the record with `set`")
 
-        data = self._type.mark(value, self._type.encode(key, value))
+        data = self._type.add_default_flags(value, self._type.encode(key, value))
         registration = Registration(self._client, self.path, key, data, build_fence_checks(fence))
         registrations.add(key, registration, self._committer.replica.moment)
         was_entered = False

@@ -32,15 +32,15 @@ class RecordType(Generic[V]):
     def decode(self, key: str, data: bytes) -> V:
         return self.codec.decode(self.path_of(key), data)
 
-    def mark(self, value: V, data: bytes, optional: Collection[str] = ()) -> bytes:
-        """Add a mark to the data of a record that an update could give another class, such as a member of a union.
+    def add_default_flags(self, value: V, data: bytes, optional: Collection[str] = ()) -> bytes:
+        """Add default flags to a record that an update could give another class, such as a member of a union.
 
-        Any other record needs no mark, because each update writes its unknown fields back.
+        Any other record needs no flags, because each update writes its unknown fields back.
         """
         has_fixed_class = type(value) is (get_origin(self.kind) or self.kind)
         if has_fixed_class or not fields_of(value):
             return data
-        return self.codec.mark(value, data, optional)
+        return self.codec.add_default_flags(value, data, optional)
 
     def decodes_to(self, value: V, data: bytes) -> bool:
         """Return whether decoding `data` gives `value`."""

@@ -33,7 +33,7 @@ class DecodedRecord(NamedTuple):
     unknown: UnknownFields | None = None
 
     needed: tuple[str, ...] = ()
-    """Locations of the unknown fields that, by the record's mark, do not have their defaults."""
+    """Locations of the unknown fields that, by the record's default flags, do not have their defaults."""
 
     nested_objects: tuple[object, ...] = ()
     """The objects inside the top-level fields that contain unknown fields."""

@@ -30,8 +30,8 @@ from coord.cli.tui.data.view import (
 )
 from coord_client import Client, EventType
 from coord_client._runtime.concurrency import for_each
+from coord_protocol.default_flags import strip_default_flags
 from coord_protocol.errors import NoAuth, NoNode
-from coord_protocol.marks import strip_mark
 from coord_protocol.paths import join
 
 MAX_LOCK_CHANGES: Final = 2000  # two for each holder
@@ -196,7 +196,7 @@ async def read_versions(client: Client, known: ZnodeVersions) -> ZnodeVersions:
 
 def _format_value(data: bytes) -> list[str]:
     try:
-        text = strip_mark(data).decode()
+        text = strip_default_flags(data).decode()
     except UnicodeDecodeError:
         return [f"binary data: {count(len(data))} bytes"]
     lines = text[:MAX_SHOWN_BYTES].splitlines()

@@ -19,7 +19,7 @@ from coord.cli.znodes.history.changes import Removal
 from coord.cli.znodes.history.report import MAX_DATA_BYTES, Report, describe_reason
 from coord.cli.znodes.history.summary import Hold, LockUsage, Loss
 from coord_client import EventType
-from coord_protocol.marks import strip_mark
+from coord_protocol.default_flags import strip_default_flags
 from coord_protocol.printable import printable
 
 MAX_DIFF_LINES: Final = 100  # per change, so that a large value does not hide the other changes
@@ -177,7 +177,9 @@ def _make_event_table(events: Sequence[ItemEvent]) -> PlainTable:
 def _format_details(event: ItemEvent) -> str:
     change = event.change
     if event.kind is ItemEventKind.ADDED and change.new:
-        return truncate(strip_mark(change.new.data or b"").decode(errors="backslashreplace"), MAX_TEXT_CHARACTERS)
+        return truncate(
+            strip_default_flags(change.new.data or b"").decode(errors="backslashreplace"), MAX_TEXT_CHARACTERS
+        )
     if event.kind is not ItemEventKind.LOST:
         return event.error
 
