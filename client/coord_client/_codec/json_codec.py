@@ -36,7 +36,7 @@ class JsonCodec(Generic[V]):
     def __init__(self, path: str, kind: Any, converter: cattrs.Converter | None) -> None:
         require_type("converter", converter, cattrs.Converter, optional=True)
         self._kind = kind
-        converter = converter or default_converter()
+        self._converter = converter = converter or default_converter()
         try:
             self._structure = converter.get_structure_hook(kind)
             self._unstructure = converter.get_unstructure_hook(kind)
@@ -101,7 +101,7 @@ class JsonCodec(Generic[V]):
         if not misses:
             return Settings(value)
         has_current = current is not ... and current is not None
-        resetting = find_resetting(misses, value, current) if has_current else misses
+        resetting = find_resetting(misses, value, current, self._converter.unstructure) if has_current else misses
         return Settings(... if resetting else value, *_describe_near_misses(path, resetting + misses))
 
     def add_default_flags(self, value: V, data: bytes, optional: Collection[str] = ()) -> bytes:

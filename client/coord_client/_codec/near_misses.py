@@ -27,6 +27,9 @@ from coord_client._codec.spelling import find_similar_names
 
 _FindSimilar = Callable[[tuple[str, ...], tuple[str, ...]], list[tuple[str, str]]]
 
+_Encode = Callable[[object], Any]
+"""Converts an object to the dict of its JSON. May raise any exception."""
+
 _Steps = tuple["_Steps", str] | None
 """A location as a linked list. A string for each object would repeat all the keys above that object."""
 
@@ -188,7 +191,7 @@ def _seems_read(key: NearMiss) -> bool:
     return key.field is not None and not has_default_value(key.owner, key.field, converts=False)
 
 
-def find_resetting(misses: list[NearMiss], value: object, current: object) -> list[NearMiss]:
+def find_resetting(misses: list[NearMiss], value: object, current: object, encode: _Encode) -> list[NearMiss]:
     """Return the near misses of `value` whose fields do not have their defaults in the `current` value.
 
     An object is compared with the current object under the same keys. An element of a list has no identity, so it is
@@ -208,17 +211,20 @@ def find_resetting(misses: list[NearMiss], value: object, current: object) -> li
         peers = place if place in earlier else type(miss.owner)
         comparison = (peers, type(miss.owner), miss.meant)
         if comparison not in verdicts:
-            verdicts[comparison] = not all(_keeps_field(miss, part) for part in earlier[peers])
+            verdicts[comparison] = not all(_keeps_field(miss, part, encode) for part in earlier[peers])
         return verdicts[comparison]
 
     return list(filter(resets, misses))
 
 
-def _keeps_field(miss: NearMiss, earlier: object) -> bool:
+def _keeps_field(miss: NearMiss, earlier: object, encode: _Encode) -> bool:
     """Return whether an earlier object has the default to which the near miss leaves its field."""
     field = miss.field
     if field is None:
-        return False
+        try:
+            return bool(encode(earlier).get(miss.meant) == miss.known.get(miss.meant))
+        except Exception:  # the application's hooks may raise anything
+            return False
     default = getattr(miss.owner, field.attribute, None)
     if (getattr(earlier, field.attribute, default) == default) is True:  # an array compares by element
         return True

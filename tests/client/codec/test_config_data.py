@@ -9,6 +9,7 @@ from typing import Any
 
 import pydantic
 import pytest
+from cattrs.gen import make_dict_structure_fn, make_dict_unstructure_fn, override
 from cattrs.preconf.json import make_converter
 from pydantic.alias_generators import to_camel
 
@@ -151,11 +152,11 @@ class Fleet:
 OFF, TYPO = {"is_sending": False}, {"is_sendig": False}
 
 
-async def update(first: object, second: object, kind: Any = Fleet) -> ConfigState[Any]:
+async def update(first: object, second: object, kind: Any = Fleet, **options: Any) -> ConfigState[Any]:
     """Return the state of a running configuration after an edit."""
     async with client_of(InlineServer()) as client:
         await client.put(PATH, json.dumps(first).encode())
-        async with client.config(PATH, kind) as config:
+        async with client.config(PATH, kind, **options) as config:
             await client.put(PATH, json.dumps(second).encode())
             await config.refresh()
             return ConfigState(config.value, config.stat, config.refused, config.is_live)
@@ -200,6 +201,19 @@ async def test_client_that_does_not_wait_compares_a_near_miss_with_the_default(d
     ):
         assert config.value == expected
         assert config.refused is not None
+
+
+@pytest.mark.parametrize(("first", "limit"), [({}, 9), ({"enabled": False}, 5)])
+async def test_near_miss_of_a_key_that_a_converter_has_renamed_follows_the_same_rule(first: object, limit: int) -> None:
+    converter = make_converter()
+    rename: dict[str, Any] = {"is_sending": override(rename="enabled")}
+    converter.register_structure_hook(Settings, make_dict_structure_fn(Settings, converter, **rename))
+    converter.register_unstructure_hook(Settings, make_dict_unstructure_fn(Settings, converter, **rename))
+
+    state = await update(first, {"enabeld": False, "limit": 9}, Settings, converter=converter)
+
+    assert state.value.limit == limit
+    assert state.refused is not None
 
 
 class Respelled(pydantic.BaseModel):
