@@ -97,6 +97,12 @@ class Attempt:
     result: Any = None
     error: Exception | None = None
 
+    def fail(self, error: Exception) -> None:
+        """Discard the writes and the jobs, so that the update raises `error` and has no effect."""
+        self.error = error
+        self.writes = {}
+        self.jobs = []
+
     def is_valid_in(self, view: RecordView) -> bool:
         """Return whether the function would see the same records in `view`, so that it need not run again."""
         if self.listing is not None and self.listing != view.listing:

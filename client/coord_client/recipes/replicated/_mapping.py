@@ -30,9 +30,9 @@ from coord_client.recipes.replicated._committer import Committer
 from coord_client.recipes.replicated._draft import Attempt, Draft, RecordView, run_attempt
 from coord_client.recipes.replicated._moment import FrozenRecords, Snapshot, StoredRecord, decode
 from coord_client.recipes.replicated._record_type import RecordType
-from coord_client.recipes.replicated._registration import Registration
+from coord_client.recipes.replicated._registration import LatestRegistrations, Registration
 from coord_protocol.arguments import require_type, wrong_type
-from coord_protocol.errors import ClusterReset, NodeExists, OperationTimeout, WaitTimeout
+from coord_protocol.errors import ClusterReset, NodeExists, NoNode, OperationTimeout, WaitTimeout
 
 if TYPE_CHECKING:
     from cattrs import Converter
@@ -72,11 +72,12 @@ class Replicated(Generic[V]):
     `coord_client.recipes.replicated` describes the guarantees.
     """
 
-    def __init__(self, *, client: BaseClient, record_type: RecordType[V]) -> None:
+    def __init__(self, *, client: BaseClient, record_type: RecordType[V], latest: LatestRegistrations) -> None:
         self.path: str = record_type.path
         """Path of the znode whose children are the records."""
         self._client = client
         self._type = record_type
+        self._latest = latest
         self._committer = Committer(client, self.path, self._on_changed)
         self._streams: list[_KeyChanges] = []
         self._changed = new_event()
@@ -262,6 +263,7 @@ class Replicated(Generic[V]):
         Raises:
 
         - `InvalidRecord`: a new value would not be decoded to an equal value.
+        - `NoNode`: the update would create a record for a key whose `register` block in this replica has ended.
         - `RequestTooLarge`: the changed records and the keys that were read do not fit into one request, which is 1 MiB
           by default.
         - `OperationTimeout`: the timeout has passed, or no server was reachable for the client's `retry_timeout`.
@@ -277,7 +279,9 @@ class Replicated(Generic[V]):
         relied_on = self._client.session.lifetime.relied_on
         checks = build_fence_checks(fence)
         with self._committer.registrations.collecting_ended_keys() as ended_keys, within(timeout) as scope:
-            update = Update(run_function, checks, current_blocks(), relied_on, ended_keys, new_event())
+            update = Update(
+                run_function, self._refuse_revival, checks, current_blocks(), relied_on, ended_keys, new_event()
+            )
             with suppress(ClusterReset):  # the function has not run yet
                 await self._client.session.wait_connected()
             await self._committer.submit(update)
@@ -341,7 +345,9 @@ class Replicated(Generic[V]):
 
         The block is never interrupted, because a registration provides no mutual exclusion. If the block ends normally
         while the client is connected, the record has disappeared from this replica by the end of the `with` statement.
-        An update that is still waiting at the end of the block no longer writes the key.
+        An update that is still waiting at the end of the block no longer writes the key. A later update of this
+        replica raises `NoNode` instead of creating a permanent record for the key. For that, the replica keeps 8 bytes
+        for each different key until it is closed.
 
         The call replaces another process's registration of the same key, which is usually left over from before a
         restart. While this registration has itself been replaced, an update that writes the key raises `NodeExists`.
@@ -369,7 +375,7 @@ class Replicated(Generic[V]):
             raise ValueError(f"{self.path}: this replica has registered {key!r} already; change the record with `set`")
 
         data = self._type.add_default_flags(value, self._type.encode(key, value))
-        registration = Registration(self._client, self.path, key, data, build_fence_checks(fence))
+        registration = Registration(self._client, self.path, key, data, build_fence_checks(fence), self._latest)
         registrations.add(key, registration, self._committer.replica.moment)
         was_entered = False
         try:
@@ -383,6 +389,7 @@ class Replicated(Generic[V]):
                 yield
         finally:
             registrations.remove(key, was_entered=was_entered)
+            registration.withdraw()
             await delete_eventually(self._client, registration.end)
         await self._wait_for_deletion(key, registration)
 
@@ -443,10 +450,15 @@ class Replicated(Generic[V]):
         for key, owner in attempt.owners.items():
             if owner not in (None, self._client.session_id):
                 cause = "another process has replaced this registration; leave the block of `register`"
-                attempt.error = NodeExists(self._type.path_of(key), cause)
-                attempt.writes = {}
-                attempt.jobs = []
+                attempt.fail(NodeExists(self._type.path_of(key), cause))
         return attempt
+
+    def _refuse_revival(self, attempt: Attempt) -> None:
+        """Fail an attempt that would make an ended registration permanent, as a late report of a thread would."""
+        key = self._committer.registrations.find_revived_key(attempt)
+        if key is not None:
+            cause = "its block of `register` has ended; store a permanent record under another key"
+            attempt.fail(NoNode(self._type.path_of(key), cause))
 
     def _on_changed(self, keys: Keys) -> None:
         for stream in self._streams:
@@ -477,11 +489,11 @@ def count_in_thread(replica: Replicated[Any], call_in_loop: CallInLoop) -> int:
 
 @scope_function
 async def replicated(
-    client: BaseClient, path: str, kind: object, converter: Converter | None
+    client: BaseClient, path: str, kind: object, converter: Converter | None, latest: LatestRegistrations
 ) -> AsyncIterator[Replicated[Any]]:
     """Open a replica: see `Client.replicated`."""
     record_type = RecordType(path, kind, build_codec(path, kind, converter))
-    mapping = Replicated(client=client, record_type=record_type)
+    mapping = Replicated(client=client, record_type=record_type, latest=latest)
     replica = mapping._committer.replica
     try:
         await replica.catch_up()

@@ -19,12 +19,27 @@ from coord_protocol.extensions.znodes import ANY_ZXID
 from coord_protocol.paths import join
 from coord_protocol.records import Stat
 
+LatestRegistrations = dict[str, "Registration"]
+"""For each path, the registration that one client has begun last, in any of its replicas, until its block ends.
+
+The znodes of one client's registrations have the same owner, so the servers cannot tell them apart.
+"""
+
 
 class Registration:
     """The record `key` of the mapping at `parent`. The record is created only while `fence` holds."""
 
-    def __init__(self, client: BaseClient, parent: str, key: str, data: bytes, fence: tuple[Check, ...]) -> None:
+    def __init__(
+        self,
+        client: BaseClient,
+        parent: str,
+        key: str,
+        data: bytes,
+        fence: tuple[Check, ...],
+        latest: LatestRegistrations,
+    ) -> None:
         self._client = client
+        self._latest = latest
         self._parent = parent
         self._key = key
         self._path = join(parent, escape(key))
@@ -37,6 +52,8 @@ class Registration:
         """`Stat.mzxid` of the znode that `end` deleted; 0 if it deleted nothing."""
         self._may_exist = False
         """Whether a creation has succeeded, or has an unknown outcome."""
+        self._has_predecessor = False
+        """Whether an ended registration has left the deletion of its znode to this one."""
         self._session_id = 0
         """This client's latest session that owned the znode. A lagging server may still show it after it expired."""
         self.is_expected = False
@@ -46,6 +63,7 @@ class Registration:
 
     async def begin(self) -> None:
         """Create the znode, replacing another session's znode. Raises `NodeExists` for a persistent znode."""
+        self._latest[self._path] = self
         stat = None
         while True:
             # Delete and create in one transaction, so that the other session cannot recreate its znode in between.
@@ -99,15 +117,23 @@ class Registration:
         """End the wait of `keep`. A server drops its watch silently if the znode changes while it is unreadable."""
         self._waiting.cancel()
 
+    def withdraw(self) -> None:
+        """Note that the block has ended. Call this before `end`, which may have to wait for a connection."""
+        if self._latest.get(self._path) is self:
+            del self._latest[self._path]
+
     async def end(self) -> None:
-        """Delete the znode, unless another session owns it."""
-        if not self._may_exist:
+        """Delete the znode, unless another session owns it, or this client has begun to register the key again."""
+        if not self._may_exist and not self._has_predecessor:
             return  # if this session has such a znode, it belongs to another replica
 
         await self._client.sync(self._path)  # this server may lag behind the server that received the creation
         while True:
             stat = await self._client.exists(self._path)
             if stat is None or not self._is_ours(stat):
+                return
+            if successor := self._latest.get(self._path):
+                successor._has_predecessor = True  # it replaces the znode, or deletes it if it is refused
                 return
             with suppress(BadVersion):
                 await commit(self._client.session, (), self._build_deletion(stat))

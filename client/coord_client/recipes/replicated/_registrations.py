@@ -1,4 +1,4 @@
-"""The open registrations of one replica, indexed so that an update or a change does not visit all of them. No I/O."""
+"""The registrations of one replica, indexed so that an update or a change does not visit all of them. No I/O."""
 
 from __future__ import annotations
 
@@ -6,15 +6,18 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from itertools import count
 
+from coord_client.recipes.replicated._draft import Attempt
+from coord_client.recipes.replicated._ended_keys import EndedKeys
 from coord_client.recipes.replicated._moment import Moment
 from coord_client.recipes.replicated._registration import Registration
 
 
 class Registrations:
-    """The blocks of `Replicated.register` that have not ended."""
+    """The blocks of `Replicated.register` that have not ended, and the keys of those that have."""
 
     def __init__(self) -> None:
         self.by_key: dict[str, Registration] = {}
+        self._ended = EndedKeys()
         self._absent: set[str] = set()
         """The registered keys for which the replica shows no record."""
         self._clock = count()
@@ -34,9 +37,23 @@ class Registrations:
         del self.by_key[key]
         self._absent.discard(key)
         added_at = self._added_at.pop(key)
+        if not was_entered:
+            return
+
+        self._ended.add(key)
         for called_at, ended_keys in self._collectors.items():
-            if was_entered and added_at < called_at:
+            if added_at < called_at:
                 ended_keys.add(key)
+
+    def find_revived_key(self, attempt: Attempt) -> str | None:
+        """Return the key of an ended registration that `attempt` would create as a permanent record, or None."""
+        if not self._ended:
+            return None
+        for key, data in attempt.writes.items():
+            is_created = data is not None and attempt.reads[key] is None
+            if is_created and key not in self.by_key and key in self._ended:
+                return key
+        return None
 
     @contextmanager
     def collecting_ended_keys(self) -> Iterator[set[str]]:
