@@ -1,6 +1,7 @@
 """Run a test on trio and on asyncio with a virtual clock: a sleep of an hour takes no real time."""
 
 import asyncio
+import os
 import selectors
 from collections.abc import Awaitable, Callable
 from functools import partial, wraps
@@ -11,7 +12,7 @@ import pytest
 import trio.testing
 
 
-class JumpingLoop(asyncio.SelectorEventLoop):
+class _JumpingSelectorLoop(asyncio.SelectorEventLoop):
     """An asyncio loop whose clock jumps to the next timer when no task can run."""
 
     def __init__(self) -> None:
@@ -31,7 +32,7 @@ class JumpingLoop(asyncio.SelectorEventLoop):
 
 
 class _JumpingSelector(selectors.DefaultSelector):
-    def __init__(self, loop: JumpingLoop) -> None:
+    def __init__(self, loop: _JumpingSelectorLoop) -> None:
         super().__init__()
         self._loop = loop
 
@@ -41,6 +42,12 @@ class _JumpingSelector(selectors.DefaultSelector):
             self._loop.jump(timeout)
         assert events or timeout is not None, "deadlock: all tasks wait, and there is no timer"
         return events
+
+
+if "TESTS_ON_UVLOOP" in os.environ:  # `pytest --uvloop`
+    from tests.on_uvloop.jumping_loop import JumpingUvloop as JumpingLoop
+else:
+    JumpingLoop = _JumpingSelectorLoop
 
 
 def block(seconds: float) -> None:

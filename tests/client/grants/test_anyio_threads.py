@@ -1,0 +1,50 @@
+"""A time limit of asyncio around a call in anyio's threads, such as FastAPI's `run_in_threadpool`."""
+
+import asyncio
+import threading
+from contextlib import suppress
+from importlib.metadata import version
+
+import anyio.to_thread
+import pytest
+from packaging.version import Version
+
+from coord_client import WaitTimeout, connect
+
+LIMIT_ENDS_THE_CALL = Version(version("anyio")) < Version("4.17")
+"""Whether asyncio's cancellation ends the wait for a thread without `abandon_on_cancel`. In 4.17, it does not."""
+
+
+@pytest.mark.e2e
+def test_lock_is_taken_until_the_thread_ends_whether_or_not_the_limit_ends_the_block(coord_address):
+    async def hold(client):
+        def step():
+            loop.call_soon_threadsafe(expire)
+            may_end.wait(60)
+
+        def expire():
+            limit.reschedule(0)
+            has_expired.set()
+
+        loop = asyncio.get_running_loop()
+        with suppress(TimeoutError):
+            async with client.lock("/lock"), asyncio.timeout(None) as limit:
+                await anyio.to_thread.run_sync(step)
+
+    async def main():
+        async with connect(coord_address) as client:
+            holder = asyncio.create_task(hold(client))
+            try:
+                await has_expired.wait()
+                await asyncio.wait([holder], timeout=20 if LIMIT_ENDS_THE_CALL else 0.2)
+                assert holder.done() == LIMIT_ENDS_THE_CALL
+                with pytest.raises(WaitTimeout):
+                    await client.lock("/lock").acquire(timeout=0.1)
+            finally:
+                may_end.set()
+
+            async with client.lock("/lock", timeout=20):
+                await holder
+
+    has_expired, may_end = asyncio.Event(), threading.Event()
+    asyncio.run(main())
