@@ -149,7 +149,7 @@ async def run_worker(case: Case) -> None:
         finally:
             with anyio.CancelScope(shield=trio.lowlevel.in_trio_run() and (case.ending in OUTLASTING or not case.asks)):
                 await save(grant)
-        if case.kind == "job":
+        if case.kind == "job" and not case.ends_by_itself:  # only a job that knows of a stop needs this
             await grant.consume()
 
     async def save(grant: Any) -> None:
@@ -209,7 +209,7 @@ def run_worker_in_threads(case: Case) -> None:
                 client.exists_and_watch("/never")[1].wait()
         finally:
             save(grant)
-        if case.kind == "job":
+        if case.kind == "job" and not case.ends_by_itself:
             grant.consume()
 
     def save(grant: Any) -> None:

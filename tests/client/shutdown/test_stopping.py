@@ -262,6 +262,7 @@ async def test_long_job_gives_its_item_back_when_it_should_stop() -> None:
             await anyio.sleep(1)
         await client.transaction(item.fence(), Create("/progress"))
         item.release()
+        await anyio.sleep_forever()  # a return would give the item back without `release` too
 
     async with client_of(InlineServer()) as client:
         jobs = client.queue("/jobs")
