@@ -49,7 +49,7 @@ def network() -> str:
     return "127.{}.{}".format(*divmod(free_ports(1)[0], 256))
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture
 def server(
     install: Callable[[str], Environment], network: str, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[str]:

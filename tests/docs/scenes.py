@@ -7,7 +7,8 @@ class Scene(NamedTuple):
     """The surroundings of one example. Code is in the example's language, and is dedented."""
 
     before: str = ""
-    """Code in front of the example. It prepares znodes, and defines the application's own names."""
+    """Code in front of the example. It defines the application's own names, and acts as the other clients that the
+    page describes. It must do nothing that the example needs and the page omits, such as creating a znode."""
 
     after: str = ""
     """Code behind the example. It checks the result, or cleans up."""
@@ -46,22 +47,13 @@ SCENES: dict[str, dict[str, Scene]] = {
     "coord/docs/concepts/chains.md": {
         "kind=chain": Scene(after="coord policy clear /features; coord rm --recursive --yes /features"),
     },
-    "coord/docs/concepts/consistency.md": {
-        "/prices": Scene("coord put /prices 1"),
-    },
     "coord/docs/guides/configuration.md": {
         "config.changes": endless(
             "starting with a limit of 10 the limit is now 10",
             """await client.put("/mailer/config", b'{"limit": 10}', make_parents=True)""",
         ),
-        "BadVersion": Scene(
-            'await client.put("/shop/tags", b"new")', 'print(await client.get("/shop/tags"))', prints="new,sale"
-        ),
-        "order-7": Scene("""
-            await client.ensure_path("/shop/open/order-7")
-            await client.ensure_path("/shop/shipped")
-            await client.delete("/shop/shipped/order-7", recursive=True)
-            """),
+        "BadVersion": Scene(after='print(await client.get("/shop/tags"))', prints="new,sale"),
+        "order-7": Scene(after='await client.delete("/shop/shipped/order-7")'),
         "save_position": endless(
             "/errands/mail b'done'...saved",
             """
@@ -76,6 +68,7 @@ SCENES: dict[str, dict[str, Scene]] = {
     "coord/docs/guides/connecting.md": {
         "default_acl": Scene(
             after="""
+            from coord_client import NoAuth
             try:
                 await client.get("/payroll/rate")
             except NoAuth:
@@ -165,6 +158,7 @@ SCENES: dict[str, dict[str, Scene]] = {
         "lock_all": Scene(
             after="""
             import signal
+            from coord_client import connect, stop_on_signals
             async def transfer(**options):
                 steps = []
                 async with connect("127.0.0.1:2181") as worker, stop_on_signals(worker):
@@ -186,7 +180,7 @@ SCENES: dict[str, dict[str, Scene]] = {
             """,
             prints="the export is incomplete",
         ),
-        "/monthly-report": Scene('await client.ensure_path("/monthly-report")'),
+        "/monthly-report": Scene(after='assert (await client.get("/monthly-report")).data == b"done"'),
     },
     "coord/docs/guides/queues.md": {
         "delay=3600": Scene('await client.delete("/queues/mails", recursive=True)'),
@@ -207,7 +201,6 @@ SCENES: dict[str, dict[str, Scene]] = {
         "make_thumbnail": Scene(
             'async def make_thumbnail(image): return b"small/" + image',
             """
-            await client.ensure_path("/thumbnails")
             name = await client.queue("/queues/resize").put(b"8.jpg")
             async with client.queue("/queues/resize").take() as item:
                 await resize(item)
@@ -272,13 +265,13 @@ SCENES: dict[str, dict[str, Scene]] = {
             await videos.put(b"7.mp4")
             async with videos.running(convert):
                 await converts.wait()
-            assert await videos.size() > 0
+            async with videos.take(timeout=0) as video:
+                assert video.attempt == 1
             """,
         ),
     },
     "coord/docs/guides/command-line.md": {
         "/bakery/opens": Scene(after="coord rm -r --yes /bakery"),
-        "cat store.json": Scene("coord put --parents /store/timeout 30"),
         "--dry-run": Scene("sed -i s/30/45/ store.json"),
         "/staging/store": Scene(after="coord rm -r --yes /store /staging"),
     },

@@ -6,7 +6,7 @@
     ```sh        commands that install or start something: the other modules of this package run them
 
 In the first run, only what the page's first `pip install` command names is installed; in the second, what the last one
-names. Both see the znodes that earlier examples leave.
+names. Each page has a new server, and both runs see the znodes that its earlier examples leave.
 
 An example contains nothing for the sake of its test. Its set-up, its checks and its end belong into `scenes.py`.
 """
@@ -72,15 +72,14 @@ IN_CI_TIER = ("README.md", CLIENT_GUIDE)
 ADDRESS = "127.0.0.1:2181"
 
 COROUTINE = """\
-import json
 from importlib.util import find_spec
 import anyio
-from coord_client import *
 
 async def example(client):
 {body}
 
 async def main():
+    from coord_client import connect  # only here, so that the example must import its own names
     async with connect("{address}") as client:
         await example(client)
 
