@@ -46,6 +46,7 @@ async def test_task_of_a_call_comes_from_the_task_factory():
 
 
 @pytest.mark.skipif(sys.version_info >= (3, 13), reason="asyncio itself passes further arguments")
+@pytest.mark.skipif("config.getoption('uvloop')", reason="uvloop itself passes further arguments")
 @on_asyncio
 async def test_task_factory_may_have_only_two_parameters():
     async def work(_):
