@@ -1,6 +1,7 @@
-"""Only pytest imports test modules. An import contract cannot check this: its wildcards match only whole names."""
+"""The rules for imports that the contracts in `.importlinter` cannot express."""
 
 import re
+from graphlib import TopologicalSorter
 from pathlib import Path
 
 import pytest
@@ -17,3 +18,14 @@ def test_no_module_imports_a_test_module_or_a_conftest() -> None:
     found = [f"{path}: {line}" for path in sources for line in IMPORT_OF_TESTS.findall(path.read_text("utf-8"))]
 
     assert found == []
+
+
+@pytest.mark.needs("ci group")
+def test_client_has_no_import_cycle() -> None:
+    """The imports for types count too. The contract sees no cycle between a module and its own package."""
+    import grimp
+
+    graph = grimp.build_graph("coord_client", cache_dir=None)
+    imports = {module: graph.find_modules_directly_imported_by(module) for module in graph.modules}
+
+    assert set(TopologicalSorter(imports).static_order()) >= {"coord_client.sync._per_process"}  # or `CycleError`

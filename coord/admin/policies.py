@@ -21,7 +21,7 @@ import anyio
 
 from coord.admin.server_status import read_status
 from coord_client import Client
-from coord_client._grants.blocks import outside_of_blocks
+from coord_client._grants.context import outside_of_blocks
 from coord_client._operations.pages import ChildPages
 from coord_client._operations.policies import read_crdt_type, read_policies_above, read_policy, require_policies
 from coord_client._runtime.timeouts import REPLY_TIMEOUT, timeout_to_seconds

@@ -1,4 +1,7 @@
-"""The client uses no internals of other libraries, because it must work beside any version of them."""
+"""The client's use of other libraries' internals stays in the known places, whose facts it checks when it runs.
+
+`coord/docs/contributing/private-facts.md` lists these facts.
+"""
 
 import ast
 from collections.abc import Iterator
@@ -14,14 +17,14 @@ FRAME_API = {"dis", "currentframe", "f_back", "f_code", "tb_frame"}
 ALLOWED = {
     # `identify_block_owner` looks at one frame, through documented names. Nothing else tells a shared lock object
     # which async generator is leaving its block.
-    "coord_client/recipes/_common/lock_block.py: _getframe",
-    "coord_client/recipes/_common/lock_block.py: f_back",
-    "coord_client/recipes/_common/lock_block.py: f_code",
+    "coord_client/recipes/holding/_statement.py: _getframe",
+    "coord_client/recipes/holding/_statement.py: f_back",
+    "coord_client/recipes/holding/_statement.py: f_code",
     # Only a function's instructions tell whether an interruption has hit its `finally` clause or its `except` clause.
-    "coord_client/_runtime/clauses.py: dis",
-    "coord_client/_runtime/clauses.py: f_code",
-    "coord_client/_runtime/clauses.py: tb_frame",
-    "coord_client/_replaced_errors.py: tb_frame",
+    "coord_client/_shutdown/clauses.py: dis",
+    "coord_client/_shutdown/clauses.py: f_code",
+    "coord_client/_shutdown/clauses.py: tb_frame",
+    "coord_client/_shutdown/replaced_errors.py: tb_frame",
     # Only the call stack tells `_exit_outside_logging` whether the signal has interrupted a logging call.
     "coord_client/sync/_signals.py: _getframe",
 }
@@ -50,19 +53,19 @@ def defined_names(tree: ast.Module) -> Iterator[str]:
 
 
 @pytest.mark.ci
-def test_client_uses_no_private_name_of_another_library_and_no_call_stack() -> None:
+def test_client_uses_private_names_and_the_call_stack_only_in_the_known_places() -> None:
     """A module may use a private name only if the module itself defines that name, if it names a module of the
     client, or if it is a member of a grant."""
     trees = {path.relative_to(CLIENT): ast.parse(path.read_bytes()) for path in CLIENT.glob("coord_*/**/*.py")}
 
     own_modules = {part for module in trees for part in module.with_suffix("").parts}
-    grants = [tree for module, tree in trees.items() if module.stem in ("handle", "holding", "_item")]
+    grants = [tree for module, tree in trees.items() if module.stem in ("handle", "_held", "_lockable", "_item")]
     own_names = own_modules.union(*map(defined_names, grants))
 
     found = {
         f"{module}: {name}"
         for module, tree in trees.items()
-        if module.stem != "asyncio_internals"  # the one module for such names, with tests of its own
+        if module.stem not in ("internals", "anyio_threads")  # the modules for such names of asyncio and anyio
         for name in set(used_names(tree)) - set(defined_names(tree)) - own_names - NAMED_TUPLE_API
         if name in FRAME_API or (name.startswith("_") and not name.endswith("__"))
     }

@@ -363,7 +363,7 @@ class Simulation:
         if workload is not None:
             numbers_writes = name == "interruptions" or (host.number + self.profile.seed) % UNNUMBERED_EVERY > 0
             checked = CheckedSession(host, members, timeout, self.world, numbers_writes=numbers_writes)
-            self.scheduler.start_soon(checked.session.run)
+            self.scheduler.start_soon(checked.task.run)
             await workload(checked, self.world)
             del self.working[host.number]
             return

@@ -1,10 +1,21 @@
 """Grants: the locks, permits, leaderships, partitions and items that a client holds.
 
+The problem: the servers give a lock to the next client when its holder's session expires, whether or not the holder
+knows. The holder's code must have stopped by then. These plain designs fail:
+
+- *Tell the application, as kazoo's listeners do.* The code under the lock goes on unless each program stops it itself.
+- *Wait for the servers to report the loss.* A holder that is cut off hears nothing. So a grant has a deadline, which
+  each answered ping extends, and it is lost by the clock alone.
+- *Only cancel the code.* Code can shield or swallow a cancellation, and a thread cannot be cancelled. So the writes of
+  a lost grant's block are refused too.
+- *Free the lock as soon as it is lost, or its socket closes.* The next holder then begins beside the cleanup, or beside
+  a statement that the database is still running.
+
 Two things end the work under a grant:
 
     a loss               Another client may get the grant. The work is cancelled at once, and its writes are refused.
     a graceful shutdown  `should_stop` becomes true, and the work is cancelled after its grace period. The grant stays
-                         valid during the work's cleanup. In the names of this package, it is called a "stop".
+                         valid during the work's cleanup. In names, it is called a "stop": see `coord_client._shutdown`.
 
 A grant has *ended* when it is either *lost* or *released* by its holder. The public `Grant.lost` is set in both cases,
 because the work must not continue in either; `loss_reason` is set only by a loss. *Freeing* a lock is a separate
@@ -14,25 +25,19 @@ only after the cleanup. A lock whose block has left work behind *lingers*: it is
 *Cleanup* is what the work does after its cancellation, such as a rollback. It gets `CLEANUP_AFTER_STOP` (5 s) in a
 graceful shutdown, and about `CLEANUP_AFTER_LOSS` (1 s) after a loss.
 
-A grant has at most one `with` block, so a variable named `blocks` lists the enclosing blocks by their grants.
+A *block* is the code that runs under a grant. A variable named `blocks` lists the enclosing blocks by their grants.
 
-The modules:
+No module here knows the runtime. In the order of reading:
 
-    handle         the class `Grant`, which applications see
-    grant          `GrantState`: a grant's deadline, its graceful shutdown, and the cancellation of its work
-    life_cycle     decides the phase of a grant, and explains the grant's times
-    messages       the errors and log messages about the end of a grant
-    cancellation   cancels work on asyncio, where code can swallow a cancellation
-    heirs          finds the task that runs a block on asyncio, after the task that has entered it has ended
-    work           the index of the tasks and thread calls that a block has started on asyncio
-    loop_hooks     fills these indexes, by wrapping two methods of the event loop
-    leftovers      keeps the next holder out until the work that outlives a grant has ended
-    blocks         the `with` block of a grant, and the refusal of its writes after a loss
-    nesting        the blocks around some code, which each write checks
-    registry       all grants of one client
-    shutdown       the graceful shutdown of a client
-    admission      keeps new work from beginning during a graceful shutdown
-    runner         calls the function of `run` and `running`, under one grant after another
-    own_task       gives each such call a task of its own on asyncio
-    slow_stops     logs the functions that delay a graceful shutdown
+    life_cycle   decides the phase of a grant, and explains the grant's times
+    grant        `GrantState`: runs the life cycle on a timer, and cancels the block when that is due
+    block        `Block`, the interface to the code under a grant on trio, on asyncio or in a thread
+    backend      `Backend`, the interface to the event loop, which opens blocks
+    statement    the `with` statement, which opens and closes the blocks
+    context      knows the blocks around the running code, and refuses their writes after a loss
+    nesting      checks all these blocks in constant time
+    handle       the class `Grant`, which applications see
+    registry     all grants of one client
+    leftovers    keeps the next holder out until the work that outlives a grant has ended
+    messages     the errors and log messages about the end of a grant
 """

@@ -69,11 +69,20 @@ class _End(NamedTuple):
 _RELEASED: Final = _End(GrantPhase.RELEASED, "it was released")
 
 
+Readings = set[weakref.ref["Reading"]]
+"""The readings that depend on one source. Not a `WeakSet`, which one thread cannot copy while another adds to it."""
+
+
 @dataclass(slots=True, weakref_slot=True, eq=False)
 class Reading:
-    """Marks a conclusion that was drawn from some life cycles. A change of any of them makes it outdated."""
+    """Stands for a conclusion from some life cycles or readings. A change of any of them makes it outdated."""
 
     is_outdated: bool = False
+    dependents: Readings = field(default_factory=set)
+
+    def depend_on(self, source: Readings) -> None:
+        """Become outdated at the next change of a source. Call this before reading that source."""
+        source.add(weakref.ref(self, source.discard))
 
 
 @dataclass(slots=True)
@@ -99,8 +108,8 @@ class LifeCycle:
     """Expiry of the `max_hold` timer; inf without `max_hold`."""
     _end: _End | None = None
     """Final phase and its reason, if they are recorded."""
-    _readings: set[weakref.ref[Reading]] = field(default_factory=set)
-    """The readings since the latest change. Not a `WeakSet`, which one thread cannot copy while another adds to it."""
+    readings: Readings = field(default_factory=set)
+    """The conclusions that were drawn from this object since its latest change."""
 
     @property
     def lost_at(self) -> float:
@@ -127,16 +136,20 @@ class LifeCycle:
         end = self._find_end(now)
         return None if end is None else end.reason
 
-    def add_reading(self, reading: Reading) -> None:
-        """Outdate `reading` when the grant ends, or a time limit moves closer. Call this before reading the state."""
-        self._readings.add(weakref.ref(reading, self._readings.discard))
+    def loss_reason(self, now: float) -> str | None:
+        """Return why the grant is lost; None while it is valid, and after a release."""
+        end = self._find_end(now)
+        return None if end is None or end is _RELEASED else end.reason
 
     def outdate_readings(self) -> None:
         """Report a change, after making it. Any thread may call this."""
-        for reference in self._readings.copy():
-            if (reading := reference()) is not None:
-                reading.is_outdated = True
-            self._readings.discard(reference)
+        sources = [self.readings] if self.readings else []
+        for readings in sources:  # the list grows
+            for reference in readings.copy():
+                if (reading := reference()) is not None:
+                    reading.is_outdated = True
+                    sources.append(reading.dependents)
+                readings.discard(reference)
 
     def confirm(self, until: float, now: float) -> None:
         """Extend the grant. A late confirmation does not undo a loss, as the work may have been cancelled by then."""
@@ -156,6 +169,7 @@ class LifeCycle:
     def stop(self, grace_ends_at: float) -> None:
         """Begin a graceful shutdown. A further call can only shorten the grace period."""
         self.grace_ends_at = min(self.grace_ends_at, grace_ends_at)
+        self.outdate_readings()
 
     def begin_stop_cleanup(self, now: float) -> None:
         """Start the cleanup time of a graceful shutdown. The caller cancels the work."""
@@ -192,8 +206,10 @@ class LifeCycle:
         if self._end is not None:
             return self._end
 
+        if now < self.confirmed_until and now < self.stop_cleanup_ends_at and now < self.hold_ends_at:
+            return None
         lost_at = self.lost_at
-        if now < lost_at:
+        if now < lost_at:  # another thread has just renewed the grant
             return None
         if lost_at == self.confirmed_until:
             return _End(GrantPhase.LOST, "the session could not be confirmed in time")

@@ -1,17 +1,13 @@
 """The errors and log messages that tell an application how its grant has ended."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import inf
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from coord_client._grants.grant import GrantState
 from coord_client._grants.life_cycle import GrantPhase
 from coord_client._runtime.logs import log
 from coord_protocol.errors import LockLost
-
-if TYPE_CHECKING:
-    from coord_client._grants.grant import GrantState
 
 MAX_LISTED: Final = 5  # grants that one warning names
 
@@ -26,15 +22,6 @@ class ScopeEnded(BaseException):
 
     grant: GrantState
     """The grant whose `with` handles this exception."""
-
-
-def build_lock_lost(grant: GrantState, reason: str) -> LockLost:
-    if grant.doubt is not None:
-        reason = f"{reason}; {grant.doubt}"
-    error = LockLost(f"{grant.subject}: {reason}")
-    error.definite = grant.doubt is None
-    error.subject = grant.subject
-    return error
 
 
 def build_scope_ended(grant: GrantState) -> ScopeEnded:
@@ -58,6 +45,14 @@ def is_reported_by(grant: GrantState, error: BaseException) -> bool:
     if isinstance(error, ScopeEnded):
         return error.grant is grant
     return isinstance(error, LockLost) and error.subject == grant.subject and grant.has_ended
+
+
+def report_interruption(error: BaseException, grants: Sequence[GrantState]) -> None:
+    """Log the grants that are stopping, if `error` is a cancellation or the interruption of a thread."""
+    is_own_exit = isinstance(error, SystemExit) and error.code is not None
+    if not isinstance(error, Exception) and not is_own_exit:
+        for grant in grants:
+            report_cut(grant)
 
 
 def report_cut(grant: GrantState) -> None:

@@ -1,6 +1,6 @@
 """Reads of znodes that may have a TTL. ZooKeeper's requests show neither the TTL, nor whether it has passed."""
 
-from coord_client._grants.blocks import outside_of_blocks
+from coord_client._grants.context import outside_of_blocks
 from coord_client._operations.base_client import BaseClient
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.session import Session

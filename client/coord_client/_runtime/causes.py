@@ -1,6 +1,7 @@
 """The errors from which an error stems."""
 
 from collections.abc import Iterator
+from typing import NoReturn
 
 
 def walk_causes(error: BaseException | None) -> Iterator[BaseException]:
@@ -19,3 +20,13 @@ def walk_causes(error: BaseException | None) -> Iterator[BaseException]:
             seen.add(id(link))
             yield link
             pending += link.__context__, link.__cause__
+
+
+def raise_unchanged(error: BaseException) -> NoReturn:
+    """Raise an error that was caught earlier. A plain `raise` would replace its `__context__`."""
+    context = error.__context__
+    try:
+        raise error
+    finally:
+        error.__context__ = context
+        del error, context  # their tracebacks refer to this frame

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from types import ModuleType
 from typing import Final, Protocol, Self, TypeVar
@@ -13,7 +13,6 @@ from typing import Final, Protocol, Self, TypeVar
 import anyio
 
 from coord_client._runtime import forks
-from coord_client._runtime.asyncio_internals import find_waiters, is_task
 from coord_client._runtime.streams import Stream
 from coord_client._runtime.timeouts import RequireAnswer
 
@@ -74,31 +73,6 @@ def current_task() -> object:
     return asyncio.current_task()
 
 
-def find_waiting_tasks() -> Sequence[object]:
-    """Return the tasks that wait for the result of the running task, the nearest first. trio has no such tasks."""
-    task = current_task()
-    return find_waiters(task) if is_task(task) else ()
-
-
-def is_cancelled_by_asyncio() -> bool:
-    """Return whether the running task handles a cancellation by asyncio, which anyio's deadlines do not show."""
-    if running_trio() is not None:
-        return False
-    task = asyncio.current_task()
-    return task is not None and task.cancelling() > 0
-
-
-def withdraw_cancellation_by_asyncio() -> bool:
-    """Let the running task continue after a cancellation by asyncio. Return False if asyncio has not cancelled it."""
-    if not is_cancelled_by_asyncio():
-        return False
-    task = asyncio.current_task()
-    assert task is not None
-    while task.uncancel():
-        pass
-    return True
-
-
 def without_cancellations(error: BaseException) -> BaseException | None:
     """Return the part of an error that is not a cancellation, or None. A group of a single error is unwrapped."""
     remainder: BaseException | None
@@ -144,8 +118,10 @@ class OwnLoop:
         """Whether the caller runs in a forked child, which has only a copy of the loop."""
         return self._generation != forks.generation
 
-    def require(self) -> None:
-        """Raise `RuntimeError` unless the caller runs in this loop."""
+    def require(self, *, in_process: bool = False) -> None:
+        """Raise `RuntimeError` unless the caller runs in this loop. `in_process`: also call `require_process`."""
+        if in_process and self._generation != forks.generation:
+            self.require_process()
         try:
             is_own = self._get_running_loop() is self._loop
         except RuntimeError:  # this thread runs no event loop, or a loop of the other library

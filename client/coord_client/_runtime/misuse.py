@@ -21,14 +21,14 @@ _factory_calls: dict[type, str] = {}
 """For each class that `made_by` has decorated, the call that creates its objects."""
 
 
-def mark_used(target: object) -> None:
+def record_use(target: object) -> None:
     """Suppress the warning that a scope was never entered. Call this if its user gets an exception instead."""
     if isinstance(target, _Scope):
         target._entry.is_used = True
 
 
 def _refuse_plain_with(target: object, name: str) -> NoReturn:
-    mark_used(target)
+    record_use(target)
     raise TypeError(f"{name} needs `async with`; for a plain `with`, use coord_client.sync")
 
 

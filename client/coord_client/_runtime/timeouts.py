@@ -11,7 +11,7 @@ A call may then take a little longer to finish or undo its own writes. Each such
 """
 
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from math import inf
 from typing import Final
 
@@ -66,17 +66,17 @@ def within(timeout: float | None) -> anyio.CancelScope:
     return anyio.move_on_after(timeout_to_seconds(timeout))
 
 
-@contextmanager
-def request_deadline(timeout: float | None, subject: str, *, definite: bool = True) -> Iterator[float]:
+def request_deadline(timeout: float | None, subject: str, *, definite: bool = True) -> AbstractContextManager[float]:
     """Yield the time at which the block must stop waiting for other clients, and ask the server one last time.
 
     The server then has `REPLY_TIMEOUT` to answer. After that, the block ends with `OperationTimeout`, whose message
     begins with `subject`. `definite`: whether a cancelled block has no effect.
     """
-    if timeout is None:
-        yield inf
-        return
+    return nullcontext(inf) if timeout is None else _limit_request(timeout, subject, definite)
 
+
+@contextmanager
+def _limit_request(timeout: float, subject: str, definite: bool) -> Iterator[float]:
     deadline = timeout_to_deadline(timeout)
     with anyio.CancelScope(deadline=deadline + REPLY_TIMEOUT) as scope:
         yield deadline

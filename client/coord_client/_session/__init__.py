@@ -1,6 +1,7 @@
 """A session and its connections. Begin with `session`.
 
 session             a session with the cluster, over as many connections as necessary
+session_task        the task that keeps it connected
 session_state       its state, and the tasks that wait for a change of that state
 lifetime            its identity and its deadline
 lineage             the detection of a cluster that was restored or replaced

@@ -3,15 +3,60 @@
 from enum import Enum, auto
 from typing import Final
 
-from coord_client._grants.blocks import find_ended_grant
+from coord_client._grants.context import find_ended_grant
 from coord_client._grants.nesting import NO_BLOCKS
 from coord_client._runtime.event_loop import Event
 from coord_client._session.watches import Watch
 from coord_protocol.errors import CoordError
 from coord_protocol.frames import REPLY_HEADER, REQUEST_HEADER
 from coord_protocol.numbering import WriteNumber
+from coord_protocol.requests import OpCode
 
 ANSWER_OFFSET: Final = REPLY_HEADER.size
+
+ACQUIRING: Final = frozenset(
+    {
+        OpCode.ACQUIRE_LEASE,
+        OpCode.CLAIM,
+        OpCode.CONTEND,
+        OpCode.CREATE,
+        OpCode.CREATE2,
+        OpCode.CREATE_WITH_LEASE,
+        OpCode.MULTI,
+        OpCode.TAKE_OVER_LEASE,
+    }
+)
+"""Requests that can make the session the owner of a znode."""
+
+READS: Final = frozenset(
+    {
+        OpCode.AUTH,
+        OpCode.CHILDREN_PAGE,
+        OpCode.EXISTS,
+        OpCode.FIRST_CONTENDER,
+        OpCode.GET_ACL,
+        OpCode.GET_ALL_CHILDREN_NUMBER,
+        OpCode.GET_CHILDREN2,
+        OpCode.GET_DATA,
+        OpCode.GET_TTL,
+        OpCode.GET_TTL2,
+        OpCode.GET_ZNODE,
+        OpCode.LEASE_INFO,
+        OpCode.LEASE_LIST,
+        OpCode.LIST_ITEMS,
+        OpCode.LOCK_STATUS,
+        OpCode.PROVE,
+        OpCode.READ_CHANGES,
+        OpCode.READ_CHILDREN,
+        OpCode.READ_HISTORY,
+        OpCode.READ_HISTORY2,
+        OpCode.READ_QUOTAS,
+        OpCode.STATUS,
+        OpCode.SYNC,
+        OpCode.WHO_AM_I,
+    }
+)
+"""Requests that the block of a lost lock may still send. Every other request counts as a write."""
 
 
 class RequestState(Enum):

@@ -45,8 +45,6 @@ from anyio.abc import TaskGroup
 from coord_client._checks import Check
 from coord_client._grants.grant import GrantKind, require_grace_period
 from coord_client._grants.leftovers import wait_for_leftovers
-from coord_client._grants.own_task import call_in_own_task
-from coord_client._grants.runner import Runner, keep_running, require_async, takes_work
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Create, Op, Set
 from coord_client._runtime.concurrency import for_each
@@ -58,7 +56,9 @@ from coord_client.recipes._assignment import assign
 from coord_client.recipes._common.background import in_background, in_foreground
 from coord_client.recipes._common.contender import EXCLUSIVE, READER, OwnContender
 from coord_client.recipes._common.recovery import read_or_watch, retry_until_there_is_room
-from coord_client.recipes.holding import Held, Role, require_margin
+from coord_client.recipes._common.runner import Runner, keep_running, require_async, takes_work
+from coord_client.recipes.holding import Held, Role
+from coord_client.recipes.holding._requirements import require_margin
 from coord_protocol.arguments import wrong_type
 from coord_protocol.errors import BadVersion, NodeExists, NoNode, RequestTooLarge
 from coord_protocol.locks import Mark
@@ -283,18 +283,16 @@ class Partitioner(Generic[Id]):
 
 async def _call_after_leftovers(work: Callable[[Partition[Id]], Awaitable[object]], owned: Partition[Id]) -> None:
     """Call `work` once the leftovers of its previous call have ended. Unlike a leader, it keeps its grant meanwhile."""
-    index = owned._grant.work
-    if index is not None and index.has_leftovers():
-        await wait_for_leftovers(owned._grant, owned.sleep, is_pointless=owned.should_stop)
+    leftovers = owned._grant.leftovers
+    if leftovers.are_running():
+        await wait_for_leftovers(owned._grant, owned.sleep, is_pointless=owned.should_stop, next_step="starting again")
         if owned.should_stop():
             return
-    if index is not None:
-        index.record_outcome(None)
+    leftovers.record_outcome(None)
     try:
-        await call_in_own_task(work, owned)
+        await owned._client.session.backend.call_work(work, owned)
     except BaseException as error:
-        if index is not None:
-            index.record_outcome(error)
+        leftovers.record_outcome(error)
         raise
 
 

@@ -58,7 +58,7 @@ def _start_portal(process: _Process) -> Portal:
 
     # A forked child may still be inside its parent's blocks, which the new portal must ignore.
     earlier_portals = [known.portal for known in _processes.values() if known.portal is not None]
-    inherited = {grant for earlier in earlier_portals for grant in earlier.blocks}
+    inherited = [grant for earlier in earlier_portals for grant in earlier.blocks]
 
     def on_loop_died(cause: BaseException) -> None:
         portal.on_loop_died(cause)

@@ -125,7 +125,7 @@ def _classify_changes(item: ItemId, changes: _ItemChanges) -> Iterator[ItemEvent
 def _find_claim_deletion(changes: _ItemChanges) -> PastChange | None:
     """Return the deletion of the item's claim. A claim that was written to as it was released has timed out."""
     deletion = changes.get((CLAIM_PREFIX, EventType.DELETED))
-    is_marked_as_lost = (CLAIM_PREFIX, EventType.DATA_CHANGED) in changes  # see `loss_mark`
+    is_marked_as_lost = (CLAIM_PREFIX, EventType.DATA_CHANGED) in changes  # see `loss_note`
     if deletion and deletion.reason is DeletionReason.RELEASED and is_marked_as_lost:
         return deletion._replace(reason=DeletionReason.TIMED_OUT)
     return deletion

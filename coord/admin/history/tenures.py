@@ -58,7 +58,7 @@ class EphemeralZnodes(dict[tuple[str, int], EphemeralZnode]):
         elif change.type == EventType.DELETED:
             znode.deletion = change
         elif znode.deletion and change.zxid == znode.deletion.zxid and change.new and not change.new.stat.data_length:
-            # Emptying the znode in the transaction that deletes it is how a holder reports a loss (`loss_mark`).
+            # Emptying the znode in the transaction that deletes it is how a holder reports a loss (`loss_note`).
             znode.is_timed_out = True
         elif is_move(change) and change.owner.kind == "session":
             znode.take_over = change

@@ -12,7 +12,8 @@ import anyio
 import pytest
 
 from coord_client import Client, LockLost, WaitTimeout
-from coord_client._grants.blocks import current_blocks, enter_blocks, leave_blocks
+from coord_client._backends import new_backend
+from coord_client._grants.context import current_blocks, enter_blocks, leave_blocks
 from coord_client._grants.grant import GrantState
 from tests.client.backends import block, on_asyncio, on_both_backends
 from tests.client.inline_server import InlineServer
@@ -48,6 +49,15 @@ async def count_write(client: Client, size: int) -> int:
         with counting_client_lines() as lines:
             await client.set("/locks", b"")
             await records.set("key", size)
+    return next(lines)
+
+
+async def count_lock_inside_others(client: Client, size: int) -> int:
+    async with client.lock_all(*map("/locks/{}".format, range(size))), client.lock("/middle"):
+        for _ in range(2):  # the first lock in a block searches the blocks around it
+            with counting_client_lines() as lines:
+                async with client.lock("/inner"):
+                    await client.set("/locks", b"")
     return next(lines)
 
 
@@ -126,6 +136,7 @@ async def count_release_in_shutdown(client: Client, size: int) -> int:
     "operation",
     [
         count_write,
+        count_lock_inside_others,
         count_block_exit,
         count_release,
         count_further_permit,
@@ -155,6 +166,17 @@ async def test_work_of_lock_all_for_each_lock_does_not_grow() -> None:
         lines_per_lock[size] = next(lines) / size
 
     assert lines_per_lock[MANY] < lines_per_lock[FEW]
+
+
+@on_both_backends
+async def test_release_reaches_each_of_many_nested_locks() -> None:
+    async with client_of(InlineServer(), timeout=600) as client, AsyncExitStack() as stack:
+        locks = [await stack.enter_async_context(client.lock(f"/{number}", grace_period=0)) for number in range(50)]
+        assert not any(held.should_stop() for held in locks)
+
+        locks[1].release()
+
+        assert [held.should_stop() for held in locks] == [False] + [True] * 49
 
 
 @pytest.mark.parametrize("cause", ["deletion", "pause", "max_hold"])
@@ -188,7 +210,7 @@ async def test_write_is_refused_after_the_loss_of_one_of_many_locks(cause: str) 
     "disturb",
     [
         lambda grant: grant.lose("a test"),
-        lambda grant: grant.mark_released(),
+        lambda grant: grant.record_release(),
         lambda grant: grant.abort(),
         lambda grant: grant.stop(),
         lambda grant: grant.extend(grant.now()),
@@ -198,11 +220,17 @@ async def test_write_is_refused_after_the_loss_of_one_of_many_locks(cause: str) 
     ],
     ids=["loss", "release", "abort", "stop", "earlier deadline", "max_hold", "exit", "time"],
 )
+@pytest.mark.parametrize("is_nested", [False, True])
 @on_asyncio
-async def test_blocks_notice_each_disturbance(disturb: Callable[[GrantState], None]) -> None:
+async def test_blocks_notice_each_disturbance(disturb: Callable[[GrantState], None], is_nested: bool) -> None:
     now = anyio.current_time()
-    grants = [GrantState("a grant", deadline=now + seconds, margin=0, grace_period=None) for seconds in (60, 10, 60)]
-    enter_blocks(grants, "entry")
+    clock = new_backend().clock
+    grants = [
+        GrantState("a grant", clock, deadline=now + seconds, margin=0, grace_period=None)
+        for seconds in (60, 10, 60, 60)
+    ]
+    for group in [[grant] for grant in grants] if is_nested else [grants]:
+        enter_blocks(group, "entry")
     blocks = current_blocks()
     assert blocks.are_undisturbed()
 

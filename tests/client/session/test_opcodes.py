@@ -3,7 +3,7 @@
 from typing import Final
 
 from coord.core.frontend.operations import OPERATIONS, Kind
-from coord_client._session.session import _ACQUIRING, _READS
+from coord_client._session.request import ACQUIRING, READS
 from coord_protocol.numbering import NUMBERED_WRITES
 from coord_protocol.requests import OpCode
 
@@ -59,18 +59,18 @@ IDEMPOTENT_WRITES: Final = {OpCode.CONTEND, OpCode.CRDT, OpCode.RECALL}
 
 def test_each_request_is_in_exactly_one_table() -> None:
     for operation in OPERATIONS.values():
-        tables = [table for table in (_READS, _ACQUIRING, NEITHER_READ_NOR_ACQUIRING) if operation.opcode in table]
+        tables = [table for table in (READS, ACQUIRING, NEITHER_READ_NOR_ACQUIRING) if operation.opcode in table]
 
         assert len(tables) == 1, (
-            f"list {operation.opcode.name} in _READS if a call reads with it, in _ACQUIRING if it can make the session"
-            " own a znode (both in coord_client/_session/session.py), and otherwise in NEITHER_READ_NOR_ACQUIRING"
+            f"list {operation.opcode.name} in READS if a call reads with it, in ACQUIRING if it can make the session"
+            " own a znode (both in coord_client/_session/request.py), and otherwise in NEITHER_READ_NOR_ACQUIRING"
         )
 
 
 def test_each_write_is_numbered_or_idempotent() -> None:
     writes = {operation.opcode for operation in OPERATIONS.values() if operation.kind is Kind.WRITE}
 
-    assert not writes & _READS, "the block of a lost lock could send this write"
+    assert not writes & READS, "the block of a lost lock could send this write"
     assert writes - NUMBERED_WRITES == IDEMPOTENT_WRITES, (
         "list a write in NUMBERED_WRITES (coord_protocol/numbering.py), unless applying it twice is harmless"
     )

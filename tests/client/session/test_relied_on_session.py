@@ -30,8 +30,7 @@ from coord_client import (
     crdt,
     reads,
 )
-from coord_client._session.request import Request
-from coord_client._session.session import _READS
+from coord_client._session.request import READS, Request
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_asyncio
 from tests.client.inline_server import Action, InlineServer
@@ -240,7 +239,7 @@ class Expiry:
         self._server.is_reachable = True
 
     def _record(self, opcode: OpCode, _: object) -> Action:
-        if opcode not in _READS | OWN_REQUESTS:
+        if opcode not in READS | OWN_REQUESTS:
             self.late_writes.append(opcode)
         return Action.SERVE
 

@@ -24,7 +24,7 @@ import pytest
 
 from coord_client import Client, ConnectionLost, Grant, Item, Partition, stop_on_signals, sync
 from coord_client._runtime.event_loop import running_trio
-from coord_client._signals import ERROR_TIME
+from coord_client._shutdown.signals import ERROR_TIME
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of

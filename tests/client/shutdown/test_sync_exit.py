@@ -15,7 +15,7 @@ import pytest
 
 from coord_client import sync
 from coord_client._runtime.platform import signal_main_thread
-from coord_client._signals import Shutdown
+from coord_client._shutdown.signals import SignalShutdown
 from coord_client.sync import _exit, _process
 from coord_client.sync._facade import ClientFacade
 from coord_client.sync._portal import Interrupted, Portal
@@ -45,7 +45,7 @@ def exiting() -> Iterator[None]:
 
 def send_signal(client: sync.Client) -> None:
     """Begin the shutdown of `stop_on_signals`, without interrupting a thread."""
-    shutdown = get_portal().call(Shutdown, [cast("ClientFacade", client)._target], object(), lambda: None)
+    shutdown = get_portal().call(SignalShutdown, [cast("ClientFacade", client)._target.session], object(), lambda: None)
     get_portal().call(shutdown.on_signal, signal.SIGTERM)
 
 

@@ -58,7 +58,9 @@ def test_second_ctrl_c_interrupts_a_stuck_logging_handler(coord_address: str, mo
         time.sleep(WAIT_TIMEOUT)
         steps.append("slept")
 
-    monkeypatch.setattr("coord_client._signals.CLEANUP_AFTER_STOP", 2 * WAIT_TIMEOUT)  # no automatic interruption
+    monkeypatch.setattr(
+        "coord_client._shutdown.signals.CLEANUP_AFTER_STOP", 2 * WAIT_TIMEOUT
+    )  # no automatic interruption
     steps = list[str]()
     with ThreadPoolExecutor() as pool, connect(coord_address) as client, stop_on_signals(client):
         consumer = pool.submit(client.queue("/jobs").run, print)
@@ -75,7 +77,7 @@ def test_cleanups_that_are_stuck_in_a_logging_handler_are_interrupted(
         time.sleep(WAIT_TIMEOUT)
         steps.append("slept")
 
-    monkeypatch.setattr("coord_client._signals.CLEANUP_AFTER_STOP", 0.3)
+    monkeypatch.setattr("coord_client._shutdown.signals.CLEANUP_AFTER_STOP", 0.3)
     steps = list[str]()
     with connect(coord_address) as client, stop_on_signals(client), ExitStack() as cleanups:
         for _ in range(2):

@@ -2,11 +2,10 @@
 
 import pytest
 
-from coord_client._session import session
+from coord_client._session import session_task
 from coord_client._session.connection import Connection
-from coord_client.recipes import holding
 from coord_client.recipes._common.contender import OwnContender, _Status, read_first_contender
-from coord_client.recipes.holding import Held
+from coord_client.recipes.holding import Held, _requirements
 from tests.sim import scenarios
 from tests.sim.bugs.registry import bug
 from tests.sim.checks.liveness import FREE_LOCK_IS_GRANTED, HOLDER_KEEPS_ITS_LOCK
@@ -51,10 +50,10 @@ def lost_lock_keeps_its_znode(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.HOLDERS_AT_FROZEN_SERVER, HOLDER_KEEPS_ITS_LOCK, is_slow=True)
 def margin_leaves_no_time_for_another_server(patch: pytest.MonkeyPatch) -> None:
     """A margin of up to half the session timeout ends the lock while the client still waits for a silent server."""
-    patch.setattr(holding, "max_margin_share", lambda drift: 0.5)
+    patch.setattr(_requirements, "max_margin_share", lambda drift: 0.5)
 
 
 @bug(scenarios.HOLDERS_AT_STALLED_DISK, HOLDER_KEEPS_ITS_LOCK, is_slow=True)
 def holder_stays_at_a_server_that_answers_only_reads(patch: pytest.MonkeyPatch) -> None:
     """The reply to a read makes a holder wait for its ping until the lock is lost."""
-    patch.setattr(session, "Connection", lambda hello, now, holds_grant: Connection(hello, now))
+    patch.setattr(session_task, "Connection", lambda hello, now, holds_grant: Connection(hello, now))

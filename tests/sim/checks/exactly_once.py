@@ -103,7 +103,7 @@ class ExactlyOnce:
 
     def observe_session(self, session: Session, host: Host) -> None:
         """Check all writes that a client sends from now on."""
-        assign, write = session._numbers.assign, session._write
+        assign, write = session.write_numbers.assign, session._write
 
         def observed_assign(request: Request, connection: int) -> WriteNumber | None:
             if (number := assign(request, connection)) is not None:
@@ -124,7 +124,7 @@ class ExactlyOnce:
                     host.scheduler.fail(Violation(KNOWN, what))
                 raise
 
-        session._numbers.assign = observed_assign
+        session.write_numbers.assign = observed_assign
         session._write = observed_write
 
     def check_outcomes(self) -> None:

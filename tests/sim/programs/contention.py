@@ -15,7 +15,7 @@ import trio
 
 from coord_client import Client, Held, Lock
 from coord_client._session.options import DEFAULT_DRIFT, MAX_DRIFT
-from coord_client.recipes.holding import require_margin
+from coord_client.recipes.holding._requirements import require_margin
 from coord_client.recipes.lock import LockLayout
 from tests.sim.checks.exclusivity import Claim
 from tests.sim.checks.liveness import CHECK_INTERVAL, Liveness, LockUsage

@@ -32,6 +32,7 @@ from coord_client._session.connection import (
 from coord_client._session.options import SessionOptions
 from coord_client._session.request import ANSWER_OFFSET, Request, RequestState
 from coord_client._session.session import Session
+from coord_client._session.session_task import SessionTask
 from coord_client._session.watches import MAX_REARM_BYTES, Watch, Watches
 from coord_protocol.errors import SessionExpired
 from coord_protocol.jute import Record
@@ -105,8 +106,8 @@ class CheckedSession:
             ),
             rng,
             accepts_read_only=host.number % 2 == 0,
-            observer=self,
         )
+        self.task = SessionTask(self.session, observer=self)
         world.cluster.invariants.exactly_once.observe_session(self.session, host)
         self.session.watches.rearm = self._rearm
         self.numbers_writes = numbers_writes
@@ -220,11 +221,11 @@ class CheckedSession:
         if connection.fault is ServerFault.SILENCE:
             self._trace.mark("client left a silent server")
         self.checker.on_disconnect()
-        self._held = [call for call in self.session._held._requests if isinstance(call, SimulatedRequest)]
+        self._held = [call for call in self.session.held_writes._requests if isinstance(call, SimulatedRequest)]
         for call in self._held:
             call.is_repeated = call.number is not None
             if not self.numbers_writes:
-                self.session._held.abandon(call)
+                self.session.held_writes.abandon(call)
         if self.session_id in self._closed_ids:
             self.session.expire()
         elif self._world.must_keep_clients:

@@ -5,11 +5,12 @@ from typing import Final
 
 import anyio
 
-from coord_client._grants.blocks import shield_deletion
+from coord_client._backends.on_asyncio.tasks import sleep_uncancelled
 from coord_client._grants.grant import GrantState, min_margin
-from coord_client._grants.leftovers import sleep_uncancelled, wait_for_leftovers
+from coord_client._grants.leftovers import wait_for_leftovers
 from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.event_loop import new_event
+from coord_client.recipes._common.recovery import shield_deletion
 
 BRIEF_WAIT: Final = 0.05
 """Seconds for which a `with` statement waits for its leftovers. A task that it has just cancelled usually ends in that
@@ -18,7 +19,7 @@ time, and the code after the statement then finds the grant free."""
 
 def must_linger(client: BaseClient, grant: GrantState) -> bool:
     """Return whether the grant's block, which has just ended, has leftovers that the servers can still protect."""
-    return grant.work is not None and grant.work.had_leftovers and not client.session.is_closed
+    return grant.leftovers.existed_at_end and not client.session.is_closed
 
 
 def free_after_leftovers(
@@ -54,7 +55,7 @@ def free_after_leftovers(
             freed.set()
 
     async def wait_briefly() -> None:
-        with shield_deletion():
+        with shield_deletion(client):
             with anyio.move_on_after(BRIEF_WAIT) as timer:
                 await work_ended.wait()
             if not timer.cancelled_caught:

@@ -1,12 +1,12 @@
 """Requests of recipes that outlast trouble: a change of the session or of the znode, or servers without room."""
 
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from typing import Final, TypeVar
 
 import anyio
 
-from coord_client._grants.blocks import shield_deletion
+from coord_client._grants.context import outside_of_blocks
 from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.concurrency import for_each
 from coord_client._runtime.logs import log
@@ -16,6 +16,9 @@ from coord_client._session.watches import Watch
 from coord_protocol.errors import ClientClosed, ClusterReset, CoordError, LockLost, NoNode, QuotaExceeded
 
 T = TypeVar("T")
+
+MAX_DELETION_WAIT: Final = 1.0  # seconds that a caller waits for a deletion, which then continues in the background
+MIN_DELETION_WAIT: Final = 0.1  # the same for a caller that is cancelled, or whose timeout has passed
 
 REFUSAL_PAUSE: Final = 2.0
 """Seconds before a refused deletion is repeated. Its cause, such as an ACL or a full disk, needs an operator."""
@@ -30,6 +33,18 @@ _ALREADY_GONE: Final = (NoNode, LockLost, ClientClosed, ClusterReset)
 """Errors that show that there is nothing left to delete."""
 
 
+def shield_deletion(client: BaseClient) -> AbstractContextManager[object]:
+    """Return a scope in which even a cancelled caller waits for a deletion. It ends when the caller's time is over.
+
+    The caller must continue an unfinished deletion in the background. It does so in a `finally` clause, because no
+    shield stops a cancellation by asyncio.
+    """
+    backend = client.session.backend
+    now = backend.clock.now()
+    deadline = max(backend.find_effective_deadline(), now + MIN_DELETION_WAIT)
+    return backend.new_shield(min(deadline, now + MAX_DELETION_WAIT))
+
+
 async def delete_eventually(
     client: BaseClient, delete: Callable[[], Awaitable[None]], *, stores_outcome: bool = False
 ) -> None:
@@ -42,10 +57,12 @@ async def delete_eventually(
     is_done = False
     try:
         if client.state is SessionState.CONNECTED:
-            with shield_deletion(), suppress(CoordError):
-                with suppress(*_ALREADY_GONE):
+            with shield_deletion(client), outside_of_blocks():
+                try:
                     await delete()
-                is_done = True
+                    is_done = True
+                except CoordError as error:
+                    is_done = isinstance(error, _ALREADY_GONE)
     finally:
         if not is_done:  # there is no connection, or the attempt has failed, timed out or been cancelled
             if stores_outcome:
@@ -55,7 +72,7 @@ async def delete_eventually(
 
 async def delete_together(client: BaseClient, deletions: Sequence[Callable[[], Awaitable[None]]]) -> None:
     """Run functions that are based on `delete_eventually` concurrently, so that their requests share a commit."""
-    if client.session.is_closed:
+    if client.session.is_closed or not deletions:
         return
     ended = anyio.Event()
 
@@ -64,7 +81,7 @@ async def delete_together(client: BaseClient, deletions: Sequence[Callable[[], A
         ended.set()
 
     client.session.start_soon(delete_all)  # no cancellation of the caller may skip a deletion
-    with shield_deletion():
+    with shield_deletion(client):
         await ended.wait()
 
 

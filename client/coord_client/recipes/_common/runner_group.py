@@ -1,15 +1,14 @@
 """The runners of one call to `run` or `running`. A queue has one for each consumer, and other recipes have only one."""
 
-import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 import anyio
 
 from coord_client._grants.grant import GrantKind
-from coord_client._grants.runner import Result, Runner
-from coord_client._grants.shutdown import ClientShutdown, is_second_ctrl_c
 from coord_client._runtime.logs import log
+from coord_client._shutdown.client_shutdown import ClientShutdown, is_second_ctrl_c
+from coord_client.recipes._common.runner import Result, Runner
 
 T = TypeVar("T")
 
@@ -35,7 +34,7 @@ class RunnerGroup:
                 try:
                     with anyio.CancelScope(shield=True):
                         await runner.ended.wait()
-                except asyncio.CancelledError as error:  # no shield stops it
+                except anyio.get_cancelled_exc_class() as error:  # no shield stops one by asyncio
                     cancelled = error
                 except KeyboardInterrupt as error:  # only on trio; `asyncio.run` cancels all tasks instead
                     if is_second_ctrl_c(error):

@@ -12,7 +12,7 @@ from coord_client._operations.transaction import Extension, commit
 from coord_client._runtime.retry import RETRY_PAUSE
 from coord_client._session.request import ANSWER_OFFSET, Request, RequestState
 from coord_client._session.watches import Watch
-from coord_client.recipes._common.contender import LOSS_MARK_REFUSALS, loss_mark
+from coord_client.recipes._common.contender import LOSS_NOTE_REFUSALS, loss_note
 from coord_client.recipes._common.recovery import delete_eventually
 from coord_client.recipes.queue._retries import ConsumerHealth, SettleDecision
 from coord_protocol.errors import NoAuth, NodeExists, NoNode, NotEmpty, SessionExpired
@@ -85,10 +85,10 @@ class Claims:
             operations = [undo_claim, move_item]
 
         send = partial(commit, self._client.session, self._client.default_acl, ())
-        # Record a loss in the history if the servers allow that, and otherwise settle without the mark.
+        # Record a loss in the history if the servers allow that, and otherwise settle without the note.
         if verdict.is_lost:
-            with suppress(*LOSS_MARK_REFUSALS):
-                await send(first=[loss_mark(claim_path), *operations])
+            with suppress(*LOSS_NOTE_REFUSALS):
+                await send(first=[loss_note(claim_path), *operations])
                 return
         await send(first=operations)
 

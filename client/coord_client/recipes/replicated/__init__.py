@@ -38,7 +38,7 @@ recipe needs coord's servers.
     _draft            the argument of an update's function
     _record_type      converts records to the data of znodes
     _unknown_fields   keeps the fields of other releases
-    _job              keeps those fields in the jobs of an update
+    _pending_item     keeps those fields in the queue items of an update
     _keys             converts keys to the names of znodes
     _moment           the records at one moment
     _replica          loads the records, and follows their changes

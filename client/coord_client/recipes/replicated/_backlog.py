@@ -16,7 +16,7 @@ from math import inf
 from random import Random
 from typing import Final
 
-from coord_client._grants.blocks import build_write_refusal, find_ended_grant
+from coord_client._grants.context import build_write_refusal, find_ended_grant
 from coord_client._session.lifetime import SessionLifetime
 from coord_client.recipes.replicated._batch import Update, UpdateBatch
 from coord_client.recipes.replicated._draft import Attempt, RecordView

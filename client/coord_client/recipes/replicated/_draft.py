@@ -12,8 +12,8 @@ from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Extension, Op
 from coord_client._runtime.callbacks import CallbackArgument, call_application
 from coord_client.recipes.queue._producer import DEFAULT_PRIORITY, Producer
-from coord_client.recipes.replicated._job import Job
 from coord_client.recipes.replicated._moment import HIDDEN, Moment, StoredRecord
+from coord_client.recipes.replicated._pending_item import PendingItem
 from coord_client.recipes.replicated._record_type import RecordType
 from coord_client.recipes.replicated._unknown_fields import DecodedRecord, UnknownFields
 from coord_protocol.arguments import require_type, wrong_type
@@ -159,7 +159,7 @@ class Draft(CallbackArgument, MutableMapping[str, V]):
         """The keys whose records were deleted without being read. No new object can be a copy of such a record."""
         self._has_unknown_fields = False
         """Whether a record in `_decoded` has unknown fields."""
-        self._jobs: list[Job] = []
+        self._jobs: list[PendingItem] = []
 
     def put(self, queue: AnyQueue[J], value: J, priority: int = DEFAULT_PRIORITY, *, delay: float = 0.0) -> None:
         """Add an item to a queue in the same transaction as this update, to trigger a side effect after the commit.
@@ -184,7 +184,7 @@ class Draft(CallbackArgument, MutableMapping[str, V]):
             raise ValueError(f"{producer.directory}: keep queues outside of the records' path")
         producer.require_room_for_claims()
 
-        self._jobs.append(Job(producer, value, priority, delay, may_hold_record=self._has_unknown_fields))
+        self._jobs.append(PendingItem(producer, value, priority, delay, may_hold_record=self._has_unknown_fields))
 
     def drop_unknown_fields(self, key: str) -> None:
         """Allow this update to discard the fields of the record `key` that this release's class does not know.

@@ -13,7 +13,7 @@ import anyio
 
 from coord_client._checks import Check
 from coord_client._codec.factory import build_codec
-from coord_client._grants.blocks import current_blocks, is_in_cancelled_block, on_behalf_of
+from coord_client._grants.context import current_blocks, is_in_cancelled_block, on_behalf_of
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import build_fence_checks
 from coord_client._runtime.callbacks import call_application

@@ -7,20 +7,20 @@ block. Each such *step* is of one of two kinds:
                  another step, or a cancellation has ended the block in the `shield` around it. The grant waits for it.
     background   Any other step, and all that such a step starts. It outlives the block on purpose, and is left alone.
 
-The index learns of its steps from `coord_client._grants.loop_hooks`.
+The index learns of its steps from `coord_client._backends.on_asyncio.loop_hooks`.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from contextvars import Context
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING
 
-from coord_client._runtime.asyncio_internals import (
+from coord_client._backends.on_asyncio.internals import (
+    ExecutorCall,
     Future,
-    Job,
     Task,
     find_shield,
     find_task_group,
@@ -29,10 +29,8 @@ from coord_client._runtime.asyncio_internals import (
     is_abandoned_by_gather,
     is_task,
 )
+from coord_client._grants.block import Leftovers
 from coord_client._runtime.causes import walk_causes
-
-if TYPE_CHECKING:
-    from coord_client._grants.loop_hooks import LoopHooks
 
 
 @dataclass(slots=True, eq=False)
@@ -42,7 +40,7 @@ class _Step:
     starter: _Step | None
     """The task that has started this step; None for the block's own task."""
     function: object = None
-    job: Job | None = None
+    call: ExecutorCall | None = None
     """The call in the executor. It goes on if asyncio's future is cancelled."""
     shield: Future | None = None
     group: asyncio.TaskGroup | None = None
@@ -55,16 +53,16 @@ class _Step:
     """`Task.cancelling()` at the time when the grant cancelled the block."""
 
 
-class WorkIndex:
+class WorkIndex(Leftovers):
     """The unfinished steps of one block; see the module's docstring."""
 
-    def __init__(self, hooks: LoopHooks) -> None:
-        self.hooks = hooks
+    def __init__(self, loop: asyncio.AbstractEventLoop, find_anyio_calls: Callable[[WorkIndex], list[object]]) -> None:
+        """`find_anyio_calls` returns the functions that a block has left running in anyio's threads."""
+        self.loop = loop
+        self._find_anyio_calls = find_anyio_calls
         self.cancels_new_tasks = False
         """Whether the block ignores its cancellations. Nothing else stops a loop around `wait_for(queue.get(), …)` on
         Python 3.11 while the queue has items: `get` ends first, so `wait_for` drops each cancellation of its caller."""
-        self.had_leftovers = False
-        """Whether the block had leftovers at its end."""
         self.takes_steps = True
         """Whether the block is open, or has left work behind. Copies of its context may live on long after that."""
         self._steps: dict[Future, _Step] = {}
@@ -72,7 +70,7 @@ class WorkIndex:
         self._is_open = True
         self._was_interrupted = False
         self._leftover: tuple[Future, _Step] | None = None
-        """One leftover from the latest search. While it runs, `has_leftovers` needs no further search."""
+        """One leftover from the latest search. While it runs, `are_running` needs no further search."""
 
     def close(self, error: BaseException | None) -> None:
         """Record the end of the block, in the task that leaves it with `error`."""
@@ -80,36 +78,32 @@ class WorkIndex:
         if self._steps:
             self._was_interrupted |= _stems_from_cancellation(error)
             self._steps.pop(asyncio.current_task(), None)  # type: ignore[arg-type]
-        self.had_leftovers = self.has_leftovers()
-        self.takes_steps = self.had_leftovers
+        self.existed_at_end = self.are_running()
+        self.takes_steps = self.existed_at_end
 
     def record_outcome(self, error: BaseException | None) -> None:
-        """In a block that calls its function again, record the error of the latest call; None while a call runs."""
         self._was_interrupted = _stems_from_cancellation(error)
 
     # For the grant.
 
-    def has_leftovers(self) -> bool:
-        """Return whether a leftover is still running."""
+    def are_running(self) -> bool:
         if self._leftover is not None:
             future, step = self._leftover
-            if not (step.job or future).done() and self._is_given_up(future, step):
+            if not (step.call or future).done() and self._is_given_up(future, step):
                 return True
         leftovers = self._find_leftovers() if self._steps else ()
         self._leftover = leftovers[-1] if leftovers else None
-        return bool(leftovers or self.hooks.find_abandoned_anyio_calls(self))
+        return bool(leftovers or self._find_anyio_calls(self))
 
-    def describe_leftovers(self) -> list[str]:
-        """Return the names of the leftovers that are still running."""
+    def describe(self) -> list[str]:
         names = [_describe(future, step) for future, step in self._find_leftovers()]
-        return names + [_describe_call(function) for function in self.hooks.find_abandoned_anyio_calls(self)]
+        return names + [_describe_call(function) for function in self._find_anyio_calls(self)]
 
     def find_tasks(self) -> list[Task]:
         """Return the running tasks, also those in the background."""
         return [future for future in list(self._steps) if is_task(future) and not future.done()]
 
     def cancel_abandoned(self, *, spares_cleanup: bool) -> list[str]:
-        """Cancel the leftovers that `gather` has abandoned, and return their names."""
         names = []
         for future, step in self._find_leftovers():
             if is_abandoned_by_gather(future) and not (spares_cleanup and _is_cancelled(future, step)):
@@ -119,7 +113,6 @@ class WorkIndex:
         return names
 
     def on_lock_requested(self) -> None:
-        """Record that the running task asks for the lock of this block, so that the two do not wait for each other."""
         task = asyncio.current_task()
         if task in self._steps:
             for waiting in task, *find_waiters(task):
@@ -140,7 +133,7 @@ class WorkIndex:
         leftovers = []
         is_background: dict[_Step, bool] = {}  # for each running step
         for future, step in self._steps.copy().items():
-            if (step.job or future).done():
+            if (step.call or future).done():
                 continue
             starter = step.starter
             while starter is not None and starter not in is_background:
@@ -178,13 +171,13 @@ class WorkIndex:
         ):
             task.cancel()
 
-    def add_call(self, future: Future, starter: Task | None, job: Job, function: object) -> None:
+    def add_call(self, future: Future, starter: Task | None, call: ExecutorCall, function: object) -> None:
         """Record a call that `starter` has passed to an executor."""
         step = self._add(future, starter)
         if step is not None:
-            step.job = job
+            step.call = call
             step.function = function
-            job.add_done_callback(lambda _: self._steps.pop(future, None))
+            call.add_done_callback(lambda _: self._steps.pop(future, None))
 
     def _add(self, future: Future, starting_task: Task | None) -> _Step | None:
         starter = None if starting_task is None else self._steps.get(starting_task)

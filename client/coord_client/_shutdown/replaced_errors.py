@@ -6,12 +6,17 @@ only the remaining instructions of the interrupted functions tell the two apart.
 because a healthy service must not fail its shutdown.
 """
 
-from collections.abc import Iterator, Sequence
+import sys
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from types import TracebackType
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
-from coord_client._grants.shutdown import is_failure
-from coord_client._runtime.clauses import Clauses
+from coord_client._runtime.facts import PrivateFact
+from coord_client._shutdown.clauses import Clauses
+from coord_client._shutdown.client_shutdown import is_failure
+
+BYTECODE: Final = PrivateFact("Python", "a failed program exits with 0 if stop_on_signals cuts off its cleanup")
 
 
 class ReplacedError(NamedTuple):
@@ -58,6 +63,13 @@ def list_calls(error: BaseException) -> list[TracebackType]:
 
 def _examine(error: BaseException, calls: Sequence[TracebackType]) -> ReplacedError:
     """Find out what the interrupted calls would have done with `error`."""
+    if not BYTECODE.is_broken:
+        with BYTECODE.checking():
+            return _read_clauses(error, calls)
+    return ReplacedError(error, is_passing=True, is_uncaught=False)  # so that it is logged
+
+
+def _read_clauses(error: BaseException, calls: Sequence[TracebackType]) -> ReplacedError:
     raised = error
     if raised.__traceback__ is None and isinstance(raised, BaseExceptionGroup):
         raised = raised.exceptions[0]  # `except*` has wrapped a single error
@@ -75,3 +87,42 @@ def _examine(error: BaseException, calls: Sequence[TracebackType]) -> ReplacedEr
 def _is_in_application(call: TracebackType) -> bool:
     """Return False for the client's own calls. `stop_on_signals` catches `SystemExit`, but only its own."""
     return not str(call.tb_frame.f_globals.get("__name__")).startswith("coord_client.")
+
+
+def check_bytecode() -> None:
+    """Once in a process, try `Clauses` on interrupted functions whose clauses are known."""
+
+    def clean_up() -> None:
+        try:
+            raise KeyError
+        finally:
+            sys.exit()
+
+    def pause() -> None:
+        try:
+            raise KeyError
+        except KeyError:
+            sys.exit()
+
+    def catch() -> None:
+        try:  # noqa: SIM105
+            sys.exit()
+        except OSError:
+            pass
+
+    def ignore() -> None:
+        with suppress(OSError):
+            sys.exit()
+
+    def read(function: Callable[[], None]) -> Clauses:
+        try:
+            function()
+        except SystemExit as interruption:
+            return Clauses(list_calls(interruption)[1])
+        raise AssertionError("each of these functions exits")
+
+    if not BYTECODE.is_checked:
+        with BYTECODE.checking():
+            BYTECODE.require(read(clean_up).ends_by_raising() and not read(pause).ends_by_raising())
+            BYTECODE.require(read(catch).may_catch(OSError()) and not read(catch).may_catch(KeyError()))
+            BYTECODE.require(read(ignore).may_catch(OSError()))

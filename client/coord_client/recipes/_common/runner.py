@@ -16,7 +16,9 @@ from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 import anyio
 
-from coord_client._grants.blocks import (
+from coord_client._backends.on_asyncio.heirs import lasting_tasks
+from coord_client._backends.on_asyncio.tasks import is_cancelled_by_asyncio
+from coord_client._grants.context import (
     act_inside_of,
     current_blocks,
     find_ended_block,
@@ -25,12 +27,10 @@ from coord_client._grants.blocks import (
 )
 from coord_client._grants.grant import GrantKind, GrantState
 from coord_client._grants.handle import Grant
-from coord_client._grants.heirs import lasting_tasks
-from coord_client._grants.own_task import call_in_own_task
-from coord_client._grants.shutdown import ClientShutdown
-from coord_client._runtime.event_loop import current_task, is_cancelled_by_asyncio, new_event
+from coord_client._runtime.event_loop import current_task, new_event
 from coord_client._runtime.logs import log
 from coord_client._runtime.retry import RETRY_PAUSE, TEMPORARY
+from coord_client._shutdown.client_shutdown import ClientShutdown
 from coord_protocol.errors import ClientClosed, LockLost
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -50,7 +50,7 @@ current_runner: Final[ContextVar[Runner]] = ContextVar("coord_client.runner")
 
 
 def takes_work(method: F) -> F:
-    """Mark a method whose first argument, `work`, is called with a grant.
+    """Register a method whose first argument, `work`, is called with a grant.
 
     `coord_client.sync` runs that function in a thread.
     """
@@ -59,7 +59,7 @@ def takes_work(method: F) -> F:
 
 
 def has_work(method: object) -> bool:
-    """Return whether a method is marked with `takes_work`."""
+    """Return whether a method has the decorator `takes_work`."""
     return method in _METHODS_WITH_WORK
 
 
@@ -138,6 +138,7 @@ class Runner:
         self.outer_grants = current_blocks()
         """The grants whose blocks enclose the caller."""
         self._shutdown = shutdown
+        self._backend = shutdown.grants.backend
         self._scope = anyio.CancelScope(shield=True)
         """Scope of the loop. A stop cancels it only while no function runs."""
         self._abandoned: list[GrantState] = []
@@ -162,7 +163,7 @@ class Runner:
 
     def only_logs(self, error: BaseException) -> bool:
         """Return whether the loop logs this error of its function, instead of raising it in the application."""
-        if self._is_in_background or self.kind is GrantKind.JOB:
+        if self._is_in_background or self.kind is GrantKind.ITEM:
             return isinstance(error, Exception)
         return is_only_loss(error)
 
@@ -176,7 +177,7 @@ class Runner:
 
     def _follow_outer_stop(self) -> None:
         """Stop if a stop of the client, or of a grant around the caller, reaches this runner."""
-        if not self.is_stopping and self._shutdown.stop_reaches(self.kind, self.outer_grants):
+        if not self.is_stopping and self._shutdown.grants.stop_reaches(self.kind, self.outer_grants):
             self.stop()
         self._lose_with_outer_grant()
 
@@ -209,7 +210,7 @@ class Runner:
 
     def report_cancellation(self, error: BaseException) -> None:
         """Log a cancellation that has ended the loop without a stop, because asyncio reports no cancelled task."""
-        if not self.is_stopping and not self._shutdown.are_all_tasks_cancelled:
+        if not self.is_stopping and not self._backend.are_all_tasks_cancelled():
             log.error("%s: the work was cancelled, and does not start again", self.path, exc_info=error)
 
     async def call(
@@ -235,7 +236,7 @@ class Runner:
                 self.grant = grant
                 began_at = grant.now()
                 with self._shutdown.slow_stops.watching(grant):
-                    value = await (work(handle) if self._is_for_thread else call_in_own_task(work, handle))
+                    value = await (work(handle) if self._is_for_thread else self._backend.call_work(work, handle))
 
                 was_stopped = value is None and grant.should_stop()
                 if not was_stopped:

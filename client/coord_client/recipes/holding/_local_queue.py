@@ -4,8 +4,14 @@ from collections import OrderedDict
 
 from coord_client._runtime.event_loop import Event, new_event
 
-Ticket = Event
-"""A caller's entry in a `LocalQueue`. If the caller has to wait, the event is set when the caller is admitted."""
+
+class Ticket:
+    """A caller's entry in a `LocalQueue`."""
+
+    __slots__ = ("admitted",)
+
+    admitted: Event
+    """Is set when the caller is admitted. Exists only if the caller has to wait."""
 
 
 class LocalQueue:
@@ -23,10 +29,11 @@ class LocalQueue:
 
     def join(self) -> Ticket:
         """Add a caller to the end of the queue. The caller must pass the ticket to `leave` exactly once."""
-        ticket = new_event()
+        ticket = Ticket()
         if len(self._admitted) < self._capacity:
             self._admitted.add(ticket)
         else:
+            ticket.admitted = new_event()
             self._waiting[ticket] = None
         return ticket
 
@@ -45,4 +52,4 @@ class LocalQueue:
         if self._waiting:
             oldest, _ = self._waiting.popitem(last=False)
             self._admitted.add(oldest)
-            oldest.set()
+            oldest.admitted.set()

@@ -8,7 +8,8 @@ from contextvars import ContextVar
 import anyio
 import pytest
 
-from coord_client._runtime import asyncio_internals as internals
+from coord_client._backends.on_asyncio import internals
+from coord_client._backends.on_asyncio.anyio_threads import AnyioThreads
 from tests.client.backends import on_asyncio
 
 WAITS = {
@@ -84,18 +85,18 @@ async def test_cancellation_that_a_task_group_leaves_behind_is_predicted(is_exit
     assert predicted == [parent if parent.cancelling() else None]
 
 
-def test_job_of_an_executor_outlives_its_cancelled_future():
+def test_call_of_an_executor_outlives_its_cancelled_future():
     async def main():
         began, may_end = threading.Event(), threading.Event()
         future = asyncio.get_running_loop().run_in_executor(None, lambda: (began.set(), may_end.wait(30)))
-        job = internals.find_job(future)
+        call = internals.find_executor_call(future)
         began.wait(30)
 
         future.cancel()
         await asyncio.sleep(0)
-        assert job.running()
+        assert call.running()
         may_end.set()
-        assert job.result(30) == (None, True)
+        assert call.result(30) == (None, True)
 
     asyncio.run(main())
 
@@ -109,7 +110,7 @@ def test_call_of_anyio_is_found_once_its_caller_is_cancelled():
         may_end.wait(30)
 
     async def main():
-        threads = internals.AnyioThreads(asyncio.get_running_loop())
+        threads = AnyioThreads(asyncio.get_running_loop())
         marker.set("caller")
         task = asyncio.create_task(anyio.to_thread.run_sync(step, abandon_on_cancel=True))
         await asyncio.to_thread(began.wait, 30)

@@ -1,66 +1,74 @@
 """Tells the index of each block on asyncio which tasks and executor calls the block starts.
 
-`create_task` and `run_in_executor` are wrapped on the loop object, for the rest of its life. A task factory would see
-no threads, and the application may replace it.
+`create_task` and `run_in_executor` are wrapped on the loop object, for the rest of its life.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
+from contextlib import suppress
 from contextvars import Context
 from typing import Any, Final
 
-from coord_client._grants.work import WorkIndex
-from coord_client._runtime.asyncio_internals import AnyioThreads, Future, Task, find_job
-
-FindIndexes = Callable[[Context | None], Sequence[WorkIndex]]
-"""Returns the indexes of the blocks in which code with these context variables has begun, the outermost first. None
-stands for the running code."""
+from coord_client._backends.on_asyncio.anyio_threads import AnyioThreads
+from coord_client._backends.on_asyncio.checks import EXECUTOR_CALLS
+from coord_client._backends.on_asyncio.internals import Future, Task, find_executor_call
+from coord_client._backends.on_asyncio.work import WorkIndex
+from coord_client._grants.context import find_blocks_of_task
 
 _LOOK_UPS: Final = ("getaddrinfo", "getnameinfo", "_getaddrinfo_debug")
 """Functions that asyncio itself runs in threads. They change nothing, and hang while a name server is down."""
 
 
-def get_hooks(find_indexes: FindIndexes) -> LoopHooks:
-    """Return the hooks of the running loop. The first call installs them."""
-    loop: Any = asyncio.get_running_loop()
-    if not hasattr(loop, "coord_hooks"):
-        loop.coord_hooks = LoopHooks(loop, find_indexes)
-    hooks: LoopHooks = loop.coord_hooks
+def get_hooks(loop: Any) -> LoopHooks:
+    """Return the hooks of an event loop. The first call installs them."""
+    hooks: LoopHooks | None = getattr(loop, "coord_hooks", None)
+    if hooks is None:
+        hooks = LoopHooks(loop)
+        with suppress(AttributeError):  # `checks` has logged that this loop takes no attributes
+            loop.create_task = hooks.create_task
+            loop.run_in_executor = hooks.run_in_executor
+            loop.coord_hooks = hooks
     return hooks
+
+
+def _find_indexes(context: Context | None) -> list[WorkIndex]:
+    """Return the indexes to which a new step belongs, the outermost first. None stands for the running code."""
+    all_leftovers = [grant.leftovers for grant in find_blocks_of_task(context)]
+    return [index for index in all_leftovers if isinstance(index, WorkIndex) and index.takes_steps]
 
 
 class LoopHooks:
     """The wrappers of one event loop."""
 
-    def __init__(self, loop: Any, find_indexes: FindIndexes) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
-        self._find_indexes = find_indexes
         self._anyio_threads = AnyioThreads(loop)
         self._starters: list[Task | None] = []
         """The tasks that are inside `create_task`. An eager task takes its first step there."""
         self._create_task: Callable[..., Task] = loop.create_task
         self._run_in_executor: Callable[..., Future] = loop.run_in_executor
-        loop.create_task = self.create_task
-        loop.run_in_executor = self.run_in_executor
 
-    def find_abandoned_anyio_calls(self, index: WorkIndex) -> list[object]:
+    def new_index(self) -> WorkIndex:
+        return WorkIndex(self._loop, self._find_anyio_calls)
+
+    def _find_anyio_calls(self, index: WorkIndex) -> list[object]:
         """Return the functions that a block has left running in `anyio.to_thread`, which uses no executor."""
-        return self._anyio_threads.find_abandoned_calls(lambda context: index in self._find_indexes(context))
+        return self._anyio_threads.find_abandoned_calls(lambda context: index in _find_indexes(context))
 
     def create_task(self, *arguments: Any, **options: Any) -> Task:
-        return self._start_task(self._find_indexes(options.get("context")), arguments, options)
+        return self._start_task(_find_indexes(options.get("context")), arguments, options)
 
     def create_task_for_block(self, coroutine: Coroutine[Any, Any, None]) -> Task:
         """Start the task that runs the innermost block's own code. It is a step only of the blocks around that one."""
-        return self._start_task(self._find_indexes(None)[:-1], [coroutine], {})
+        return self._start_task(_find_indexes(None)[:-1], [coroutine], {})
 
     def _start_task(self, indexes: Sequence[WorkIndex], arguments: Sequence[Any], options: dict[str, Any]) -> Task:
         if not indexes:
             return self._create_task(*arguments, **options)
 
-        indexes = [index for index in indexes if index.hooks is self]  # a context can reach another thread's loop
+        indexes = [index for index in indexes if index.loop is self._loop]  # a context can reach another thread's loop
         starter = self._find_starter(indexes)
         started = self._inspect_soon(indexes)
         self._starters.append(starter)
@@ -76,12 +84,17 @@ class LoopHooks:
 
     def run_in_executor(self, executor: Any, func: Any, *arguments: Any) -> Future:
         future = self._run_in_executor(executor, func, *arguments)
-        indexes = [index for index in self._find_indexes(None) if index.hooks is self]
-        if indexes and getattr(func, "__name__", "") not in _LOOK_UPS and (job := find_job(future)) is not None:
+        indexes = [index for index in _find_indexes(None) if index.loop is self._loop]
+        if not indexes or future.done() or getattr(func, "__name__", "") in _LOOK_UPS:
+            return future
+
+        call = find_executor_call(future)
+        EXECUTOR_CALLS.require(call is not None)
+        if call is not None:
             starter = self._find_starter(indexes)
             self._inspect_soon(indexes).append(future)
             for index in indexes:
-                index.add_call(future, starter, job, func)
+                index.add_call(future, starter, call, func)
         return future
 
     def _find_starter(self, indexes: Sequence[WorkIndex]) -> Task | None:

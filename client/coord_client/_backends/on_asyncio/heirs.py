@@ -12,10 +12,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection, Iterable
-from itertools import takewhile
 from types import FrameType
 
-from coord_client._runtime.asyncio_internals import (
+from coord_client._backends.on_asyncio.internals import (
     Task,
     find_outermost_generator,
     find_running_generators,
@@ -35,8 +34,11 @@ class Heirs:
     def __init__(self, task: Task) -> None:
         self._task = task
         self._generator = find_outermost_generator()
-        waiters = takewhile(lambda waiter: waiter not in lasting_tasks, find_waiters(task))
-        self._waiters = {waiter: waiter.cancelling() for waiter in waiters}
+        self._waiters: dict[Task, int] = {}
+        for waiter in find_waiters(task):
+            if waiter in lasting_tasks:
+                break
+            self._waiters[waiter] = waiter.cancelling()
         self._are_waiters_spared = False
 
     def find(self, cancelled: Collection[Task]) -> Task | None:

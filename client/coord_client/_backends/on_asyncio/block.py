@@ -6,27 +6,25 @@ arrives together with a result. A block is therefore cancelled in several stages
 A *survivor* is a task of the block that this cancellation has reached, but that still runs after the end of the block.
 `asyncio.gather` and `wait_for` can leave such tasks behind. The stages continue only for the survivors.
 
-If the task that has entered the block has ended, a loss cancels its heir: see `coord_client._grants.heirs`.
-
-anyio's cancel scope is not used here, because it cannot cancel a task only once, and because only the task that has
-entered it can leave it.
+If the task that has entered the block has ended, a loss cancels its heir: see the module `heirs`.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from enum import IntEnum, auto
-from math import inf
 from typing import Final, cast
 
-from coord_client._grants.heirs import Heirs, lasting_tasks
-from coord_client._grants.work import WorkIndex
-from coord_client._runtime.asyncio_internals import Task
+from coord_client._backends.on_asyncio.heirs import Heirs, lasting_tasks
+from coord_client._backends.on_asyncio.internals import Task, find_waiters
+from coord_client._backends.on_asyncio.work import WorkIndex
+from coord_client._grants.block import OVERDUE_AFTER, Block
+from coord_client._grants.grant import GrantState
+from coord_client._grants.messages import report_overdue
 
 REPEAT_PAUSE: Final = 0.01  # seconds between two cancellations; each may end only one `finally` clause
-OVERDUE_AFTER: Final = 0.1  # seconds from REPEATING to OVERDUE, and between two cancellations of an overdue block
 
 
 class Stage(IntEnum):
@@ -47,41 +45,30 @@ class Stage(IntEnum):
     """The tasks that the block has started are cancelled too, since a `TaskGroup` passes on only one cancellation."""
 
 
-class AsyncioScope:
-    """Cancel scope for the block of a grant in the current task; see the module's docstring.
+class AsyncioBlock(Block):
+    """The code of the running task, and the work in its index, if it has one. See the module's docstring."""
 
-    `work` is None if the block starts no tasks, because it stands for a thread. `compute_cleanup_deadline` returns the
-    time from which a cancellation is repeated. `on_overdue` reports a block that still runs after those repetitions.
-    """
-
-    def __init__(
-        self, work: WorkIndex | None, compute_cleanup_deadline: Callable[[], float], on_overdue: Callable[[], None]
-    ) -> None:
+    def __init__(self, grant: GrantState, work: WorkIndex | None) -> None:
         self.stage = Stage.RUNNING
+        self._grant = grant
         self._task = cast("Task", asyncio.current_task())
         self._loop = self._task.get_loop()
         self._work = work
+        if work is not None:
+            self.leftovers = work
         self.heirs = None if work is None or self._task in lasting_tasks else Heirs(self._task)
-        self.has_cancelled_exiting_task = False
-        """Whether this scope, and no other code, had cancelled the task that has left the block."""
-        self._compute_cleanup_deadline = compute_cleanup_deadline
-        self._on_overdue = on_overdue
         self._earlier_cancellations = self._task.cancelling()
         self._own_cancellations: dict[Task, int] = {}
         self._is_loss = False
         self._postponements = 0
         self._timer: asyncio.Handle | None = None
+        """The next step of the cancellation."""
         self._is_block_open = True
         self._survivors: set[Task] = set()
 
-    def call_at(self, time: float, callback: Callable[[float], None]) -> None:
-        """Replace the grant's timer, which passes its `time` to `callback`. After `cancel`, there is no such timer."""
-        if self.stage >= Stage.CANCELLED:
-            return
-        if time == inf:
-            self._replace_timer(None)
-        else:
-            self._replace_timer(self._loop.call_at(time, callback, time))
+    def on_watched(self) -> None:
+        if self.heirs is not None:
+            self.heirs.on_watched()
 
     # A graceful shutdown.
 
@@ -107,23 +94,20 @@ class AsyncioScope:
             if self.stage is Stage.STOPPED:
                 self._loop.call_soon(self._deliver_single_cancellation)
 
-    async def wait_for_cancelled_tasks(self) -> None:
-        """Wait for the tasks that `cancel_once` has reached, so that their cleanup has a valid grant too."""
-        # A cancellation that is not delivered yet would hit this wait, and replace the outcome of the finished block.
-        while self.stage is Stage.STOPPED and (tasks := self._find_survivors()):
-            await asyncio.wait(tasks, timeout=OVERDUE_AFTER)  # a task may only be handling its own timeout
+    def is_cleaning_up(self) -> bool:
+        return self.stage is Stage.STOPPED and bool(self._find_survivors())
 
     # The end of the grant.
 
-    def cancel(self, *, is_loss: bool) -> None:
+    def cancel(self) -> None:
         """Begin to cancel the block. Later calls do nothing."""
         if self.stage >= Stage.CANCELLED:
             return
         self.stage = Stage.CANCELLED
-        self._is_loss = is_loss
+        self._is_loss = self._grant.loss_reason is not None
         if asyncio.current_task() is self._task or self._task.done():
-            # The running task may leave the scope before its next `await`. Before Python 3.13, a cancellation that was
-            # requested cannot be withdrawn, and would hit the code after the scope.
+            # The running task may leave the block before its next `await`. Before Python 3.13, a cancellation that was
+            # requested cannot be withdrawn, and would hit the code after the block.
             self._replace_timer(self._loop.call_soon(self._cancel_first))
         else:
             self._cancel_first()
@@ -132,7 +116,7 @@ class AsyncioScope:
         """Cancel the task once, and schedule the repetitions for the end of its cleanup time."""
         self._cancel_remaining()
         repeats_left = round(OVERDUE_AFTER / REPEAT_PAUSE)
-        cleanup_deadline = self._compute_cleanup_deadline()
+        cleanup_deadline = self._grant.compute_loss_cleanup_deadline()
         self._replace_timer(self._loop.call_at(cleanup_deadline, self._cancel_again, repeats_left))
 
     def _cancel_again(self, repeats_left: int) -> None:
@@ -145,11 +129,11 @@ class AsyncioScope:
 
         if not has_running_tasks:
             if self._is_block_open:  # its own task has ended, but another task may run its code
-                self._on_overdue()
+                report_overdue(self._grant)
         elif not is_overdue:
             self._replace_timer(self._loop.call_later(REPEAT_PAUSE, self._cancel_again, repeats_left - 1))
         else:
-            self._on_overdue()
+            report_overdue(self._grant)
             if self._is_block_open and self._work is not None:
                 for task in self._work.find_tasks():
                     task.cancel()
@@ -173,7 +157,7 @@ class AsyncioScope:
         return bool(self._survivors)
 
     def _cancel_task(self, task: Task) -> None:
-        """Cancel the task that runs the block, and count the request so that `__exit__` can withdraw it."""
+        """Cancel the task that runs the block, and count the request so that `close` can withdraw it."""
         if not self._own_cancellations and self._work is not None:
             self._work.record_cancellation()
         if task.cancel():
@@ -189,10 +173,7 @@ class AsyncioScope:
             self._timer.cancel()
         self._timer = timer
 
-    def __enter__(self) -> None:
-        pass
-
-    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> bool:
+    def close(self, error: BaseException | None) -> bool:
         self._is_block_open = False
         if self._work is not None:
             self._work.close(error)
@@ -212,9 +193,28 @@ class AsyncioScope:
 
         # Swallow a cancellation only if no other code has requested one too.
         exiting_task = asyncio.current_task()
-        if exiting_task in self._own_cancellations:
-            earlier = self._earlier_cancellations
-            if exiting_task is not self._task and self.heirs is not None:
-                earlier = self.heirs.count_earlier_cancellations(exiting_task)
-            self.has_cancelled_exiting_task = exiting_task.cancelling() <= earlier
-        return self.has_cancelled_exiting_task and isinstance(error, asyncio.CancelledError)
+        if exiting_task not in self._own_cancellations:
+            return False
+        earlier = self._earlier_cancellations
+        if exiting_task is not self._task and self.heirs is not None:
+            earlier = self.heirs.count_earlier_cancellations(exiting_task)
+        if exiting_task.cancelling() > earlier:
+            return False
+
+        # The loss has cancelled the reader of a generator between two items, and the reader closes the generator.
+        if isinstance(error, GeneratorExit) and self._grant.loss_reason is not None:
+            self._grant.check()
+        return isinstance(error, asyncio.CancelledError)
+
+
+def find_asyncio_blocks(grants: Iterable[GrantState]) -> list[AsyncioBlock]:
+    return [block for grant in grants for block in grant.open_blocks if isinstance(block, AsyncioBlock)]
+
+
+def spare_closing_task(grants: Iterable[GrantState]) -> None:
+    """Keep the loss of these grants from cancelling the running task, which closes their client, as their heir."""
+    all_heirs = [block.heirs for block in find_asyncio_blocks(grants) if block.heirs is not None]
+    if all_heirs and (task := asyncio.current_task()) is not None:
+        closing_tasks = [task, *find_waiters(task)]
+        for heirs in all_heirs:
+            heirs.spare(closing_tasks)

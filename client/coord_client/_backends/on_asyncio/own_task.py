@@ -9,9 +9,8 @@ from collections.abc import Awaitable, Callable
 from contextvars import ContextVar, copy_context
 from typing import Any, TypeVar
 
-from coord_client._grants.blocks import current_holder, get_loop_hooks, task_holders
-from coord_client._runtime.ctrl_c import call_interruptibly
-from coord_client._runtime.event_loop import running_trio
+from coord_client._backends.on_asyncio.loop_hooks import get_hooks
+from coord_client._grants.context import current_holder, task_holders
 
 A = TypeVar("A")
 T = TypeVar("T")
@@ -19,9 +18,6 @@ T = TypeVar("T")
 
 async def call_in_own_task(work: Callable[[A], Awaitable[T]], argument: A) -> T:
     """Behave like `await work(argument)`: in its outcome, its cancellation, its context variables and its locks."""
-    if running_trio():
-        return await call_interruptibly(work, argument)
-
     results: list[T] = []
     errors: list[BaseException] = []
 
@@ -39,7 +35,7 @@ async def call_in_own_task(work: Callable[[A], Awaitable[T]], argument: A) -> T:
         finally:
             variables.update(copy_context())  # a task factory with two parameters takes no `context`
 
-    task = get_loop_hooks().create_task_for_block(call())
+    task = get_hooks(asyncio.get_running_loop()).create_task_for_block(call())
     try:
         await task
     except asyncio.CancelledError:

@@ -1,6 +1,6 @@
 """The second rule of a graceful shutdown: nothing begins that the shutdown would cut off.
 
-Where a stop reaches (`ClientShutdown.stop_reaches`):
+Where a stop reaches (`Grants.stop_reaches`):
 
     `run`, `take`, `once_per`       get no more work, which is left to other workers.
     a lock with a grace period      waits while the stop may still cancel its caller. A caller that survives, such as
@@ -11,7 +11,6 @@ These calls wait for their cancellation rather than raise an error, because a ta
 its other tasks, which may be in their grace periods.
 """
 
-import asyncio
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from math import inf
@@ -20,11 +19,13 @@ from typing import Final, NoReturn
 import anyio
 import anyio.lowlevel
 
-from coord_client._grants.blocks import current_blocks, current_holder, is_acting_for_thread
+from coord_client._backends.on_asyncio.tasks import is_cancelled_by_asyncio
+from coord_client._grants.context import current_blocks, current_holder, is_acting_for_thread
 from coord_client._grants.grant import GrantKind, GrantState
-from coord_client._grants.registry import Grants
-from coord_client._runtime.event_loop import is_cancelled_by_asyncio, running_trio
+from coord_client._grants.nesting import Nesting
+from coord_client._runtime.event_loop import running_trio
 from coord_client._runtime.logs import log
+from coord_client._shutdown.client_shutdown import ClientShutdown
 from coord_protocol.errors import ClientClosed
 
 SHUTTING_DOWN: Final = "a graceful shutdown has begun"
@@ -37,10 +38,10 @@ the `with` statements inside it have exited, which can take a few round trips.""
 class Admission:
     """Decides which work of one client may begin, and ends the calls that get no more work."""
 
-    def __init__(self, grants: Grants) -> None:
-        self._grants = grants
-        self._shutdown = grants.shutdown
-        self._waits_for_work: dict[anyio.CancelScope, tuple[GrantState, ...]] = {}
+    def __init__(self, shutdown: ClientShutdown) -> None:
+        self._grants = shutdown.grants
+        self._shutdown = shutdown
+        self._waits_for_work: dict[anyio.CancelScope, Nesting] = {}
         self._are_waits_ending = False
 
     # Locks.
@@ -49,7 +50,7 @@ class Admission:
         """Return whether the caller may begin to hold a lock or a leadership now."""
         if self._grants.is_draining:
             return False
-        if not grace_period or not self._shutdown.stop_reaches(kind, self._grants.find_outer_grants(kind)):
+        if not grace_period or not self._grants.stop_reaches(kind, self._grants.find_outer_grants(kind)):
             return True
         if self._find_pending_cancellation() is not None:
             return False
@@ -85,7 +86,7 @@ class Admission:
 
     def admits_work(self) -> bool:
         """Return whether the caller may begin a job or a role. During a stop, only another job may do that."""
-        return not self._shutdown.stop_reaches(GrantKind.JOB, current_blocks())
+        return not self._grants.stop_reaches(GrantKind.ITEM, current_blocks())
 
     def refuse_work_after_shutdown(self, path: str) -> None:
         """Raise `ClientClosed` for a call that would wait in vain for `stop_on_signals`, whose block has ended."""
@@ -98,7 +99,7 @@ class Admission:
     async def wait_for_cancellation(self, blocks: Sequence[GrantState]) -> NoReturn:
         """Wait in a call that gets no more work. Raise `LockLost` if it outlives the block that has stopped it."""
         for outer in reversed(blocks):
-            if outer.should_stop() and not self._shutdown.is_stopping:
+            if outer.should_stop() and not self._grants.is_stopping:
                 await outer.wait_lost()
                 await anyio.lowlevel.checkpoint()
                 outer.check()
@@ -134,7 +135,7 @@ class Admission:
         """End the current and future waits for work, so that the program can join their tasks and threads."""
         self._are_waits_ending = True
         for scope, blocks in self._waits_for_work.items():
-            if self._shutdown.stop_reaches(GrantKind.JOB, blocks):
+            if self._grants.stop_reaches(GrantKind.ITEM, blocks):
                 scope.cancel()
 
     def _end_caller(self, path: str) -> NoReturn:
@@ -145,7 +146,7 @@ class Admission:
         if running_trio():  # only its nursery can cancel a task
             raise _build_refusal(path)
         log.warning("%s", _build_refusal(path))
-        raise asyncio.CancelledError
+        raise anyio.get_cancelled_exc_class()
 
 
 def _build_refusal(path: str) -> ClientClosed:

@@ -1,18 +1,10 @@
-"""The graceful shutdown of one client: after a signal, and before the client is closed.
-
-Every stop follows three rules, whether it is addressed to the client or to one grant:
-
-1. It reaches all work at once, so that the grace periods overlap. It does not reach the *parts* of that work: work with
-   a grace period covers the locks inside it, or all grants if it is a job (`ClientShutdown.stop_reaches`).
-2. Nothing begins that the stop would cut off (`coord_client._grants.admission`).
-3. A `run` whose function was stopped does not return as if it had finished (`Runner.call`).
+"""The graceful shutdown of one client.
 
 The shutdown cancels no `with` block by itself, because the code after that block would assume that it had finished.
 """
 
 from __future__ import annotations
 
-import asyncio
 import threading
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -21,11 +13,13 @@ from typing import Final, Protocol
 
 import anyio
 
+from coord_client._grants.backend import Backend
 from coord_client._grants.grant import GrantKind, GrantState
-from coord_client._grants.life_cycle import CLEANUP_AFTER_STOP, GrantPhase
-from coord_client._grants.nesting import Blocks
-from coord_client._grants.slow_stops import SlowStops, StartSoon
+from coord_client._grants.life_cycle import CLEANUP_AFTER_STOP
+from coord_client._grants.nesting import Nesting
+from coord_client._grants.registry import Grants
 from coord_client._runtime.event_loop import Event
+from coord_client._shutdown.slow_stops import SlowStops, StartSoon
 
 RELEASE_TIME: Final = 2.0
 """Seconds after a cleanup for the release of its grant."""
@@ -49,7 +43,7 @@ class Stoppable(Protocol):
     """The part of a `Runner` that the stop uses."""
 
     kind: GrantKind
-    outer_grants: Blocks
+    outer_grants: Nesting
     grant: GrantState | None
     ended: Event
     is_stopping: bool
@@ -78,9 +72,9 @@ class SignalBlock:
 class ClientShutdown:
     """Stops the grants and runners of one client; see the module's docstring."""
 
-    def __init__(self, held: dict[GrantState, tuple[GrantState, ...]], start_soon: StartSoon) -> None:
-        """`held` is `Grants.held`, which the registry keeps up to date."""
-        self._held = held
+    def __init__(self, backend: Backend, start_soon: StartSoon) -> None:
+        self.grants = Grants(backend, self.record_failure)
+        self._held = self.grants.held
         self.slow_stops = SlowStops(start_soon)
         self.runners: dict[Stoppable, None] = {}
         """Runners whose loops have begun and not ended."""
@@ -88,8 +82,6 @@ class ClientShutdown:
         """The block of the `stop_on_signals` that has begun the stop; None without a signal."""
         self.failed_at = -inf
         """Time of the latest `record_failure`."""
-        self.is_stopping = False
-        """Whether the graceful shutdown of the whole client has begun."""
         self.is_closing = False
         """Whether the client is closed as soon as its running work has ended."""
         self.is_finished = False
@@ -100,8 +92,6 @@ class ClientShutdown:
         """Whether the close must not wait for work that ignores the end of its grant, as after a second Ctrl-C."""
         self.closing_thread: threading.Thread | None = None
         """The thread that closes a client of `coord_client.sync`."""
-        self.top_task: asyncio.Task[None] | None = None
-        """The client's top-level task; None on trio."""
 
     @property
     def max_shutdown_time(self) -> float:
@@ -118,23 +108,9 @@ class ClientShutdown:
                 longest = max(longest, grant.remaining_grace_period)
         return longest
 
-    @property
-    def are_all_tasks_cancelled(self) -> bool:
-        """Whether asyncio has cancelled all tasks, as `asyncio.run` does at its end. No runner can prevent that."""
-        return self.top_task is not None and self.top_task.cancelling() > 0
-
     def is_exiting(self) -> bool:
         """Return whether the client is being closed after a signal or an error, and its grace periods are over."""
         return self.is_finished and (self.is_left_by_error or self.signal_block is not None)
-
-    def stop_reaches(self, kind: GrantKind, blocks: Sequence[GrantState]) -> bool:
-        """Return whether a stop of the client, or of one of `blocks`, reaches a grant of this kind inside them."""
-        for outer in reversed(blocks):
-            if outer.covers(kind):
-                return False
-            if outer.phase is GrantPhase.STOPPING:
-                return True
-        return self.is_stopping
 
     def record_failure(self, error: BaseException | None, blocks: Sequence[GrantState]) -> None:
         """If `error` is a failure of work inside `blocks`, let a shutdown leave that error time to get out."""
@@ -145,12 +121,12 @@ class ClientShutdown:
 
     def stop(self) -> None:
         """Begin the graceful shutdown of the client."""
-        self.is_stopping = True
+        self.grants.stop()
         for runner in self.runners:
-            if self.stop_reaches(runner.kind, runner.outer_grants):
+            if self.grants.stop_reaches(runner.kind, runner.outer_grants):
                 runner.stop()
         for grant, blocks in self._held.items():
-            if self.stop_reaches(grant.kind, blocks):
+            if self.grants.stop_reaches(grant.kind, blocks):
                 grant.stop(cancels_work=False)
 
     async def wait_for_work(self) -> None:
@@ -195,7 +171,7 @@ class ClientShutdown:
 
         with anyio.CancelScope(deadline=min(deadline, anyio.current_time() + self.max_shutdown_time)):
             while runner := self._find_runner_to_await(calling_runners):
-                if self.stop_reaches(runner.kind, runner.outer_grants):  # the job around it may have ended since
+                if self.grants.stop_reaches(runner.kind, runner.outer_grants):  # the job around it may have ended since
                     runner.stop()
                 await runner.ended.wait()
             waits_for_blocks = self.signal_block is not None and not self.is_finished

@@ -14,7 +14,7 @@ from coord_client.recipes.replicated._unknown_fields import DecodedRecord, forma
 from coord_protocol.errors import InvalidRecord
 
 
-class Job:
+class PendingItem:
     """One call of `Draft.put`. `may_hold_record`: whether the function has read a record with unknown fields."""
 
     def __init__(

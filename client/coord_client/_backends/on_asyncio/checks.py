@@ -1,0 +1,124 @@
+"""The private facts of asyncio and anyio, and their checks: see `coord_client._runtime.facts`.
+
+A check must not show in the program, so it starts no task and no thread. The facts about tasks are tried on plain
+futures, for which the first client's top-level task waits. The facts about threads are checked where they are used,
+on the program's own calls.
+"""
+
+import asyncio
+import sys
+import types
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
+from contextlib import closing, suppress
+from typing import Any, Final
+
+from coord_client._backends.on_asyncio import internals
+from coord_client._backends.on_asyncio.internals import Future
+from coord_client._runtime.facts import PrivateFact
+
+_OVERLAP: Final = "the next holder of a lock may begin beside {}"
+_NOT_CANCELLED: Final = "a lost lock may not cancel a block that {}"
+
+HOOKS: Final = PrivateFact("asyncio", _OVERLAP.format("any task or thread that the previous block has left running"))
+GATHER: Final = PrivateFact("asyncio", _OVERLAP.format("the rest of a failed gather"))
+SHIELD: Final = PrivateFact("asyncio", _OVERLAP.format("a step in asyncio.shield"))
+EXECUTOR_CALLS: Final = PrivateFact("asyncio", _OVERLAP.format("a cancelled call of to_thread or run_in_executor"))
+ANYIO_THREADS: Final = PrivateFact("anyio", _OVERLAP.format("a cancelled call of anyio.to_thread"))
+WAITERS: Final = PrivateFact("asyncio", _NOT_CANCELLED.format("a helper task has entered, as under wait_for"))
+GENERATORS: Final = PrivateFact("Python", _NOT_CANCELLED.format("is in an async generator"))
+TASK_GROUPS: Final = PrivateFact("asyncio", "a lock may wait 30 s for a background task whose TaskGroup has failed")
+
+
+async def check_tasks_and_futures() -> None:
+    """Check the facts that need no thread, unless this process has done so."""
+    if HOOKS.is_checked:
+        return
+    loop = asyncio.get_running_loop()
+    with HOOKS.checking():
+        HOOKS.require(_are_tasks_created_through_the_loop(loop))
+    with SHIELD.checking():
+        step = loop.create_future()
+        shield = asyncio.shield(asyncio.gather(step))
+        SHIELD.require(internals.find_shield(step) is shield)
+        step.set_result(None)
+    with GENERATORS.checking():
+        GENERATORS.require(_is_waiting_generator_found())
+    with TASK_GROUPS.checking():
+        has_state = sys.version_info >= (3, 13) or vars(asyncio.TaskGroup()).keys() >= set(internals.TASK_GROUP_STATE)
+        TASK_GROUPS.require(has_state)
+    with GATHER.checking():
+        GATHER.require(await _is_abandoned_step_found(loop))
+    with WAITERS.checking():
+        for wait in _WAITS:
+            WAITERS.require(await _is_waiter_found(loop, wait))
+
+
+def _are_tasks_created_through_the_loop(loop: Any) -> bool:
+    """Return whether asyncio calls a `create_task` that is stored on the loop object."""
+    stand_in = loop.create_future()
+    original = loop.create_task
+    was_wrapped = "create_task" in vars(loop)
+    loop.create_task = lambda *_, **__: stand_in
+    try:
+        with closing(asyncio.sleep(0)) as coroutine:
+            return asyncio.ensure_future(coroutine) is stand_in
+    finally:
+        if was_wrapped:
+            loop.create_task = original
+        else:
+            del loop.create_task
+
+
+async def _is_abandoned_step_found(loop: asyncio.AbstractEventLoop) -> bool:
+    step, failing = loop.create_future(), loop.create_future()
+    gathering = asyncio.gather(step, failing)
+    was_abandoned = internals.is_abandoned_by_gather(step)
+    failing.set_exception(RuntimeError())
+    await asyncio.wait([gathering])
+    return gathering.exception() is not None and internals.is_abandoned_by_gather(step) and not was_abandoned
+
+
+_WAITS: Final[list[Callable[[Future], Awaitable[object]]]] = [
+    lambda future: future,
+    lambda future: asyncio.wait_for(future, 60),
+    lambda future: asyncio.wait([future]),
+    asyncio.gather,
+    asyncio.shield,
+]
+
+
+async def _is_waiter_found(loop: asyncio.AbstractEventLoop, wait: Callable[[Future], Awaitable[object]]) -> bool:
+    future = loop.create_future()
+    waiters: list[object] = []
+
+    def inspect() -> None:
+        with WAITERS.checking():
+            waiters.extend(internals.find_waiters(future))
+        if not future.done():
+            future.set_result(None)
+
+    loop.call_soon(inspect)
+    await wait(future)
+    return asyncio.current_task() in waiters
+
+
+def _is_waiting_generator_found() -> bool:
+    @types.coroutine
+    def pause() -> Generator[None, None, None]:
+        yield
+
+    async def generate() -> AsyncGenerator[None, None]:
+        await pause()
+        yield
+
+    async def read() -> None:
+        async for _ in generator:
+            pass
+
+    generator = generate()
+    reader = read()
+    reader.send(None)
+    is_found = any(internals.find_generators(reader))
+    with suppress(StopIteration):
+        reader.send(None)
+    return is_found

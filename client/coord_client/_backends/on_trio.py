@@ -1,0 +1,105 @@
+"""Grants on trio. A cancelled scope stays cancelled, and its nurseries and threads end before it does."""
+
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from contextvars import copy_context
+from functools import partial
+from math import inf
+from typing import Any, TypeVar
+
+import trio
+
+from coord_client._grants.block import OVERDUE_AFTER, Block
+from coord_client._grants.context import outside_of_blocks
+from coord_client._grants.grant import GrantState
+from coord_client._grants.messages import report_overdue
+from coord_client._runtime.clock import Clock, Timer
+from coord_client._runtime.ctrl_c import call_interruptibly
+
+A = TypeVar("A")
+T = TypeVar("T")
+
+
+class TrioBlock(Block):
+    """The code in a cancel scope of the running task."""
+
+    def __init__(self, grant: GrantState) -> None:
+        self._grant = grant
+        self._overdue_timer: Timer | None = None
+        self._scope = trio.CancelScope()
+        self._scope.__enter__()
+
+    def set_deadline(self, time: float) -> None:
+        # After a blocked event loop, the grant's timer could run one step later than the block.
+        self._scope.deadline = time
+
+    def cancel_once(self) -> None:
+        self._scope.cancel()  # trio cannot cancel only once, so a cleanup needs a shield
+
+    def cancel(self) -> None:
+        self._scope.cancel()
+        if self._overdue_timer is None:
+            overdue_at = self._grant.compute_loss_cleanup_deadline() + OVERDUE_AFTER
+            self._overdue_timer = self._grant.clock.call_at(overdue_at, partial(report_overdue, self._grant))
+
+    def close(self, error: BaseException | None) -> bool:
+        if self._overdue_timer is not None:
+            self._overdue_timer.cancel()
+        if error is None:
+            return self._scope.__exit__(None, None, None)
+        return self._scope.__exit__(type(error), error, error.__traceback__)
+
+
+class TrioBackend:
+    """`coord_client._grants.backend.Backend` on trio."""
+
+    def __init__(self) -> None:
+        self.clock = Clock(self._set_alarm)
+        self._alarm: trio.CancelScope | None = None
+        """Scope of the task that waits for the clock's alarm. trio has no timers without a task."""
+        with outside_of_blocks():
+            self._context = copy_context()
+
+    def _set_alarm(self, time: float) -> None:
+        if self._alarm is not None:
+            self._alarm.cancel()
+            self._alarm = None
+        if time != inf:
+            self._alarm = trio.CancelScope(deadline=time)
+            trio.lowlevel.spawn_system_task(self._wait_for_alarm, self._alarm, context=self._context.copy())
+
+    async def _wait_for_alarm(self, alarm: trio.CancelScope) -> None:
+        with alarm:
+            await trio.sleep_forever()
+        if alarm is self._alarm:
+            self.clock.on_alarm()
+
+    def find_effective_deadline(self) -> float:
+        return trio.current_effective_deadline()
+
+    def new_shield(self, deadline: float) -> trio.CancelScope:
+        return trio.CancelScope(deadline=deadline, shield=True)
+
+    def open_block(self, grant: GrantState, *, tracks_work: bool = True) -> Block:
+        return TrioBlock(grant)
+
+    async def call_work(self, work: Callable[[A], Awaitable[T]], argument: A) -> T:
+        return await call_interruptibly(work, argument)
+
+    def call_in_task(self, function: Callable[[], object]) -> None:
+        function()  # even timers run in a task
+
+    def wrap_for_signal_handler(self, function: Callable[[A], object]) -> Callable[[A], object]:
+        token = trio.lowlevel.current_trio_token()
+        return lambda argument: token.run_sync_soon(function, argument)
+
+    def find_waiting_tasks(self) -> Sequence[object]:
+        return ()  # a task has no result
+
+    def start_top_task(self, run: Callable[[], Coroutine[Any, Any, None]], on_skipped: Callable[[], object]) -> None:
+        trio.lowlevel.spawn_system_task(run, context=copy_context())
+
+    def are_all_tasks_cancelled(self) -> bool:
+        return False
+
+    async def check_private_facts(self) -> None:
+        """Do nothing, because no protection relies on one."""

@@ -1,0 +1,73 @@
+"""`Block`: the code that runs under a grant, as the grant sees it. It has one implementation for each runtime.
+
+    runtime   implementation                  cancelling it means
+    trio      `_backends/on_trio.py`          cancelling a cancel scope
+    asyncio   `_backends/on_asyncio/block.py`   `Task.cancel`, again and again
+    threads   `sync/_block.py`                  raising `ScopeEnded` from its calls to a client
+
+`GrantState.on_transition` decides when to cancel, and `coord_client._grants.statement` opens and closes the block.
+"""
+
+import threading
+from abc import ABC, abstractmethod
+from typing import Final
+
+OVERDUE_AFTER: Final = 0.1
+"""Seconds from the end of a lost grant's cleanup time until its block is logged as overdue."""
+
+
+class Leftovers:
+    """The work that a block has given up, but that still runs. Only asyncio has any, so this class has none."""
+
+    existed_at_end = False
+    """Whether the block had leftovers when it ended."""
+
+    def are_running(self) -> bool:
+        return False
+
+    def describe(self) -> list[str]:
+        """Return the names of the leftovers that are still running."""
+        return []
+
+    def cancel_abandoned(self, *, spares_cleanup: bool) -> list[str]:
+        """Cancel the leftovers that a failed `gather` has abandoned, and return their names."""
+        return []
+
+    def record_outcome(self, error: BaseException | None) -> None:
+        """In a block that calls its function again, record the error of the latest call; None while a call runs."""
+
+    def on_lock_requested(self) -> None:
+        """Record that the running task asks for the lock of this block, so that the two do not wait for each other."""
+
+
+NO_LEFTOVERS: Final = Leftovers()
+
+
+class Block(ABC):
+    """The code that runs under a grant, from the creation of this object until `close`."""
+
+    leftovers = NO_LEFTOVERS
+    thread: threading.Thread | None = None
+    """The thread whose `with` statement this is; None for async code, and for the function of `run`."""
+
+    @abstractmethod
+    def cancel_once(self) -> None:
+        """Interrupt the code at the end of a grace period. Its grant is still valid, so it may clean up."""
+
+    @abstractmethod
+    def cancel(self) -> None:
+        """Interrupt the code until it ends, because its grant has ended. Set a timer that logs it if it is overdue."""
+
+    @abstractmethod
+    def close(self, error: BaseException | None) -> bool:
+        """End the block, which its code has left with `error`. Return whether that is the block's own cancellation."""
+
+    def set_deadline(self, time: float) -> None:  # noqa: B027
+        """Take note of the time at which the grant is lost, if the runtime can cancel by a deadline of its own."""
+
+    def is_cleaning_up(self) -> bool:
+        """Return whether tasks that `cancel_once` has reached still run, although the block's code has ended."""
+        return False
+
+    def on_watched(self) -> None:  # noqa: B027
+        """Record that the calling task or thread has asked whether the grant is still held."""
