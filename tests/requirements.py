@@ -90,6 +90,9 @@ REQUIREMENTS: Final = {
     ),
     "prometheus": Requirement("apt-get install prometheus", ("prometheus", "promtool")),
     "ps": Requirement("apt-get install procps", ("ps",)),
+    "redis": Requirement(  # only `.ci/long` installs it
+        "apt-get install redis-server && uv sync --group ci", ("redis-cli", "redis-server"), modules=("redis",)
+    ),
     "rsync": Requirement("apt-get install rsync", ("rsync",)),
     "setsid": Requirement("apt-get install util-linux", ("setsid",)),
     # Tests with this requirement form a tier of their own, because Chromium is large.

@@ -29,14 +29,13 @@ from tests.bench.measures import warm_up
 from tests.bench.places import PLACES
 from tests.bench.recorded.report import Figure, Report
 from tests.bench.secure import SecureCoord
+from tests.bench.volatile_locks import LockAt, advisory_locks, redis_locks
 
 PLACE: Final = PLACES["zones"]
 THREADS: Final = 32
 ROOT: Final = "/bench-locks"
 
 _NUMBERS: Final = itertools.count()
-
-LockAt = Callable[[str], AbstractContextManager[object]]
 
 FIGURES: Final = {
     "alone": Figure("p50 of an uncontended lock, 1 thread", "ms"),
@@ -73,6 +72,8 @@ def two_writes(client: Any, path: str) -> Iterator[None]:
 COORD: Final = "coord"
 FLOOR: Final = "two plain writes"
 KAZOO: Final = f"kazoo on {ZooKeeper.name}"
+POSTGRESQL: Final = "PostgreSQL"
+REDIS: Final = "Redis"
 CANDIDATES: Final = {
     COORD: Candidate(open_ours, lambda client, path: client.lock(path)),
     FLOOR: Candidate(open_ours, two_writes),
@@ -87,10 +88,10 @@ CANDIDATES: Final = {
     "--data", type=click.Path(dir_okay=False, path_type=Path), help="Also write the results to this file, as JSON."
 )
 def main(*, rounds: int, duration: float, data: Path | None) -> None:
-    """Compare uncontended locks with two plain writes, and with kazoo's locks on ZooKeeper.
+    """Compare uncontended locks with two plain writes, and with the locks of kazoo, PostgreSQL and Redis.
 
-    Needs kazoo, and Debian's packages `zookeeper`, `gcc` and a Java runtime. Takes about 90 seconds. The machine should
-    have nothing else to do.
+    Needs the group `ci`, and Debian's packages `zookeeper`, `postgresql`, `redis-server`, `gcc` and a Java runtime.
+    Takes about two minutes. The machine should have nothing else to do.
     """
     try:
         require_module("kazoo", "kazoo")
@@ -98,14 +99,17 @@ def main(*, rounds: int, duration: float, data: Path | None) -> None:
             Ensemble(Coord(), place=PLACE) as ours,
             Ensemble(ZooKeeper(), place=PLACE) as theirs,
             open_application() as application,
+            advisory_locks(PLACE, THREADS) as advisory_lock,
+            redis_locks() as redis_lock,
         ):
             ours.start()
             theirs.start()
             warm_up(theirs, JVM_WARMUPS[PLACE.name])
-            results = compare({COORD: ours, FLOOR: ours, KAZOO: theirs}, application, rounds, duration)
+            volatile = {POSTGRESQL: advisory_lock, REDIS: redis_lock}
+            results = compare({COORD: ours, FLOOR: ours, KAZOO: theirs}, volatile, application, rounds, duration)
     except LoadError as error:
         raise click.ClickException(str(error)) from None
-    names = list(CANDIDATES)
+    names = [*CANDIDATES, *volatile]
     command = f"python -m tests.bench.uncontended_locks --rounds {rounds} --duration {duration:g}"
     plain, secure = results.values["servers"][COORD], results.values["secure servers"][COORD]
     cost = statistics.median(map(truediv, secure, plain))
@@ -131,9 +135,25 @@ def open_application() -> Iterator[Application]:
                 yield Application(client, ensemble)
 
 
-def compare(ensembles: Mapping[str, Ensemble], application: Application, rounds: int, duration: float) -> Results:
-    """Measure candidates on their ensembles, which are given by the candidates' names, and with `application`."""
+def compare(
+    ensembles: Mapping[str, Ensemble],
+    volatile: Mapping[str, LockAt],
+    application: Application,
+    rounds: int,
+    duration: float,
+) -> Results:
+    """Measure candidates on their ensembles, which are given by the candidates' names, and with `application`.
+
+    `volatile` has the locks of further systems, by their names.
+    """
     results = Results()
+
+    def record(name: str, alone: Work, together: Work) -> None:
+        tell(f"{name}: {together.per_second:,.0f} locks/s, CPU {together.cpu_us:,.0f} µs each")
+        results.add("alone", name, alone.p50_ms)
+        results.add("rate", name, together.per_second)
+        results.add("cpu", name, together.cpu_us)
+
     for _ in range(rounds):
         for name, ensemble in ensembles.items():
             open_client, lock = CANDIDATES[name]
@@ -141,11 +161,10 @@ def compare(ensembles: Mapping[str, Ensemble], application: Application, rounds:
                 client.ensure_path(ROOT)
                 alone = _measure(partial(lock, client), 1, duration).work()
                 together, servers_us = _measure_with_servers(partial(lock, client), ensemble, duration)
-            tell(f"{name}: {together.per_second:,.0f} locks/s, CPU {together.cpu_us:,.0f} µs each")
-            results.add("alone", name, alone.p50_ms)
-            results.add("rate", name, together.per_second)
-            results.add("cpu", name, together.cpu_us)
+            record(name, alone, together)
             results.add("servers", name, servers_us)
+        for name, lock_at in volatile.items():
+            record(name, _measure(lock_at, 1, duration).work(), _measure(lock_at, THREADS, duration).work())
         for name in COORD, FLOOR:
             lock_of_application = partial(CANDIDATES[name].lock, application.client)
             secure, servers_us = _measure_with_servers(lock_of_application, application.ensemble, duration)

@@ -105,6 +105,14 @@ async def write_inside_locks(client: Client, size: int) -> None:
                 await client.set(PATH, b"1")
 
 
+async def lock_inside_locks(client: Client, size: int) -> None:
+    async with client.lock_all(*list_paths(size)):
+        with measured():
+            for _ in range(REPEATS):
+                async with client.lock("/inner"):
+                    pass
+
+
 async def read_replica(client: Client, size: int) -> None:
     with measured():
         async with client.replicated(PATH, int) as replica:
@@ -201,6 +209,13 @@ def write_inside_locks_in_thread(client: ThreadClient, size: int) -> None:
     with client.lock_all(*list_paths(size)), measured():
         for _ in range(REPEATS):
             client.set(PATH, b"1")
+
+
+def lock_inside_locks_in_thread(client: ThreadClient, size: int) -> None:
+    with client.lock_all(*list_paths(size)), measured():
+        for _ in range(REPEATS):
+            with client.lock("/inner"):
+                pass
 
 
 def acquire_leases_in_thread(client: ThreadClient, size: int) -> None:

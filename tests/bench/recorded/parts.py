@@ -38,7 +38,7 @@ PARTS: Final = {
     "slow-disks": Part("slow_disks", "", 3.5),
     "features": Part("production", "--rounds 3", 1),
     "clients": Part("clients", "--duration 2", 2),
-    "locks": Part("uncontended_locks", "--rounds 7", 3),
+    "locks": Part("uncontended_locks", "--rounds 7", 4),
     "pools": Part("pools", "--rounds 1", 2),
     "queues": Part("queues", "--rounds 3 --duration 2", 1.5),
     "replicated": Part("replicated", "--duration 5", 2),
