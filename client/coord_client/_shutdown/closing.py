@@ -38,7 +38,9 @@ async def _wait_for_blocks(shutdown: ClientShutdown, grants: Sequence[GrantState
     Async code is cancelled, and gets its cleanup time. A thread cannot be interrupted in the middle of a step.
     """
     # Once only daemon threads are left, the process is about to end, and they end with it.
-    is_process_ending = all(thread.daemon or not thread.is_alive() for thread in threading.enumerate())
+    # In a child that a daemon thread has forked, even the main thread is a daemon.
+    lasting = [threading.main_thread(), *(thread for thread in threading.enumerate() if not thread.daemon)]
+    is_process_ending = not any(thread.is_alive() for thread in lasting)
     warn_at = anyio.current_time() + QUIET_LINGER
 
     async def wait(grant: GrantState, thread: threading.Thread | None, deadline: float) -> None:

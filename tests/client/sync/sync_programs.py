@@ -11,6 +11,7 @@ import resource
 import signal
 import sys
 import threading
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from typing import NoReturn
@@ -48,6 +49,29 @@ def closes_at_the_exit_beside_a_daemon_thread(server: str) -> None:
     is_holding = threading.Event()
     threading.Thread(target=hold, daemon=True).start()
     is_holding.wait()
+
+
+def closes_in_the_child_of_a_daemon_thread(server: str) -> None:
+    """Print whether a close has waited for a thread's block, in a process all of whose threads are daemons."""
+
+    def hold(client: Client) -> None:
+        with suppress(coord_client.LockLost), client.lock("/lock"):
+            is_holding.set()
+            time.sleep(0.5)
+            has_finished.set()
+
+    def run_child() -> None:
+        with connect(server) as client:
+            threading.Thread(target=hold, args=[client]).start()
+            is_holding.wait()
+        report(has_finished.is_set())
+
+    is_holding, has_finished = threading.Event(), threading.Event()
+    child = multiprocessing.get_context("fork").Process(target=run_child)
+    starter = threading.Thread(target=child.start, daemon=True)
+    starter.start()
+    starter.join()
+    child.join()
 
 
 def fails_while_holding(server: str) -> None:

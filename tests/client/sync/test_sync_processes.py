@@ -92,6 +92,11 @@ def test_client_works_until_the_end_of_its_process(program: Callable[[str], None
     assert client.get_children("/") == ["late"]
 
 
+def test_close_waits_for_a_block_in_a_process_that_a_daemon_thread_has_forked(server: str) -> None:
+    with running(sync_programs.closes_in_the_child_of_a_daemon_thread, server) as process:
+        assert end_of(process)[:2] == (0, "True\n")
+
+
 def test_connect_fails_at_once_when_threads_have_stopped(server: str) -> None:
     with running(sync_programs.connects_while_modules_are_removed, server) as process:
         assert end_of(process) == (0, "refused", "")
