@@ -57,6 +57,29 @@ async def test_task_factory_may_have_only_two_parameters():
         assert await client.election("/leader").run(work) == "done"
 
 
+@on_asyncio
+async def test_context_variable_of_a_task_factory_does_not_pass_from_job_to_job():
+    depth = ContextVar("depth", default=0)
+
+    async def trace(coroutine):
+        depth.set(depth.get() + 1)
+        return await coroutine
+
+    async def work(_):
+        depths.append(depth.get())
+
+    depths = []
+    async with client_of(InlineServer()) as client:
+        await client.queue("/queue").put_all([b""] * 3)
+        loop = asyncio.get_running_loop()
+        loop.set_task_factory(lambda loop, coroutine, **options: asyncio.Task(trace(coroutine), loop=loop, **options))
+        async with client.queue("/queue").running(work):
+            await asyncio.sleep(1)
+        loop.set_task_factory(None)
+
+    assert depths == depths[:1] * 3
+
+
 @on_both_backends
 async def test_jobs_of_one_consumer_share_context_variables_and_locks():
     count = ContextVar("count", default=0)

@@ -26,6 +26,7 @@ async def call_in_own_task(work: Callable[[A], Awaitable[T]], argument: A) -> T:
 
     async def call() -> None:
         task_holders[asyncio.current_task()] = holder  # an eager task runs before its creator knows it
+        before = copy_context()  # a task factory may have set variables, which belong to this task alone
         try:
             results.append(await work(argument))
         except BaseException as error:
@@ -33,7 +34,9 @@ async def call_in_own_task(work: Callable[[A], Awaitable[T]], argument: A) -> T:
             if isinstance(error, asyncio.CancelledError | GeneratorExit):
                 raise
         finally:
-            variables.update(copy_context())  # a task factory with two parameters takes no `context`
+            # Not `create_task(context=…)`, which a task factory with two parameters refuses.
+            changed = [item for item in copy_context().items() if before.get(item[0], before) is not item[1]]
+            variables.update(changed)
 
     task = get_hooks(asyncio.get_running_loop()).create_task_for_block(call())
     try:
