@@ -47,5 +47,4 @@ recipe needs coord's servers.
     _committer        the task that sends the commits
     _registration     keeps the znode of a registered record
     _registrations    the index of the open registrations
-    _ended_keys       the keys of the registrations that have ended
 """

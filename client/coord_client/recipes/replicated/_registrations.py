@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from itertools import count
+from typing import Final
 
 from coord_client.recipes.replicated._draft import Attempt
-from coord_client.recipes.replicated._ended_keys import EndedKeys
 from coord_client.recipes.replicated._moment import Moment
 from coord_client.recipes.replicated._registration import Registration
+
+MAX_ENDED_KEYS: Final = 10_000
+"""Number of ended registrations that a replica remembers, in about 2 MB. A program may use a new key for each job."""
 
 
 class Registrations:
@@ -17,7 +21,8 @@ class Registrations:
 
     def __init__(self) -> None:
         self.by_key: dict[str, Registration] = {}
-        self._ended = EndedKeys()
+        self._ended: OrderedDict[str, None] = OrderedDict()
+        """The keys that a late write must not bring back as permanent records, the oldest first."""
         self._absent: set[str] = set()
         """The registered keys for which the replica shows no record."""
         self._clock = count()
@@ -40,15 +45,16 @@ class Registrations:
         if not was_entered:
             return
 
-        self._ended.add(key)
+        self._ended[key] = None
+        self._ended.move_to_end(key)
+        if len(self._ended) > MAX_ENDED_KEYS:
+            self._ended.popitem(last=False)
         for called_at, ended_keys in self._collectors.items():
             if added_at < called_at:
                 ended_keys.add(key)
 
     def find_revived_key(self, attempt: Attempt) -> str | None:
         """Return the key of an ended registration that `attempt` would create as a permanent record, or None."""
-        if not self._ended:
-            return None
         for key, data in attempt.writes.items():
             is_created = data is not None and attempt.reads[key] is None
             if is_created and key not in self.by_key and key in self._ended:
