@@ -64,7 +64,7 @@ class RunnerGroup:
             except BaseException as error:
                 if not failures:
                     failures.append(error)
-                elif type(error) is not type(failures[0]):  # an error such as `NoAuth` ends each loop
+                elif repr(error) != repr(failures[0]):  # an error such as `NoAuth` ends each loop
                     log.error("%s: the work has failed during its stop", self._path, exc_info=error)
             if not runner.is_stopping:  # otherwise the same stop has reached the other runners
                 self._stop()

@@ -40,8 +40,8 @@ from coord_protocol.errors import CoordError, WaitTimeout
 from coord_protocol.paths import validate_path
 
 _FAILED_LOCKS: Final = "_coord_failed_locks"
-"""Attribute of an error that has ended `acquire`, with the `id` of each lock object. Built-in errors allow no weak
-references, and a reference to the object would keep the error from being pickled."""
+"""Attribute of an error that has ended `acquire`, with the `_identity` of each lock object. Built-in errors allow no
+weak references, and a reference to the object would keep the error from being pickled."""
 
 
 H = TypeVar("H", bound=Held)
@@ -98,6 +98,7 @@ class Lockable(Generic[H]):
         self.max_hold = max_hold
         """Seconds after the grant or its last `Held.renew` at which it is lost; None for no limit."""
         self._client = client
+        self._identity = object()
         self._name_format = name_format
         self._make_held = make_held
         self._local_queue = LocalQueue(capacity=name_format.permits)
@@ -174,11 +175,11 @@ class Lockable(Generic[H]):
 
     def _record_failure(self, error: BaseException) -> None:
         """Record that `error` has ended a call to `acquire`. Any thread may call this, and `_has_raised`."""
-        vars(error)[_FAILED_LOCKS] = (*vars(error).get(_FAILED_LOCKS, ()), id(self))
+        vars(error)[_FAILED_LOCKS] = (*vars(error).get(_FAILED_LOCKS, ()), self._identity)
 
     def _has_raised(self, error: BaseException | None) -> bool:
         """Return whether `error` has ended a call to `acquire`, or has replaced such an error, as a timeout does."""
-        return any(id(self) in vars(cause).get(_FAILED_LOCKS, ()) for cause in walk_causes(error))
+        return any(self._identity in vars(cause).get(_FAILED_LOCKS, ()) for cause in walk_causes(error))
 
     async def _release(self, held: H | None = None, *, follows_failure: bool) -> None:
         """Implement `release`. `follows_failure`: whether the caller is handling an error of `acquire`."""
