@@ -11,7 +11,7 @@ from enum import Enum, EnumType
 from functools import lru_cache, partial
 from inspect import getclosurevars
 from types import BuiltinMethodType, CodeType, FunctionType, NoneType
-from typing import Any, Final, NamedTuple, get_args, get_origin
+from typing import Annotated, Any, Final, NamedTuple, get_origin
 
 MAX_CACHED_CLASSES: Final = 1024  # a program that creates classes at run time must not leak them
 
@@ -34,8 +34,8 @@ class Field(NamedTuple):
     factory: Callable[..., Any] | None
     input_keys: tuple[str, ...] = ()
     """The keys that a pydantic model reads for the field; () in any other class."""
-    convert: Callable[[Any, object], object] | None = None
-    """Returns what an object's class makes of the default; None if the class uses the default as it is."""
+    convert: Callable[[object], object] | None = None
+    """Converts the default without regard to other fields; None if the class uses the default as it is."""
 
 
 def is_model(kind: Any) -> bool:
@@ -69,10 +69,15 @@ def unwrap_root(value: Any) -> Any:
 def _list_fields(kind: Any) -> Iterator[Field]:
     if dataclasses.is_dataclass(kind):
         for field in dataclasses.fields(kind):
-            yield _describe_dataclass_field(kind, field)
+            info = getattr(kind, "__pydantic_fields__", {}).get(field.name, field.default)
+            if hasattr(info, "validate_default"):  # pydantic's `Field`
+                yield _describe_pydantic_field(field.name, info, getattr(kind, "__pydantic_config__", {}))
+            else:
+                factory = None if field.default_factory is dataclasses.MISSING else field.default_factory
+                yield Field(field.name, field.name, field.type, field.default, factory)
     elif is_model(kind):
         for name, info in kind.model_fields.items():
-            yield _describe_model_field(kind, name, info)
+            yield _describe_pydantic_field(name, info, kind.model_config)
     else:
         for attribute in getattr(kind, "__attrs_attrs__", ()):
             factory = getattr(attribute.default, "factory", None)
@@ -80,55 +85,36 @@ def _list_fields(kind: Any) -> Iterator[Field]:
             yield Field(attribute.name, attribute.name, attribute.type, attribute.default, factory, convert=convert)
 
 
-def _describe_dataclass_field(kind: Any, field: dataclasses.Field[Any]) -> Field:
-    """Describe a field of a dataclass. pydantic's `Field` may stand in place of its default, or in its annotation."""
-    key, default = field.name, field.default
-    factory = None if field.default_factory is dataclasses.MISSING else field.default_factory
-    validates = getattr(kind, "__pydantic_config__", {}).get("validate_default")
-    for info in (*get_args(field.type), field.default):
-        if hasattr(info, "validate_default") and hasattr(info, "is_required"):
-            key = info.serialization_alias or key
-            validates = validates if info.validate_default is None else info.validate_default
-            if not info.is_required():
-                default, factory = info.default, info.default_factory
-
-    has_default = default is not dataclasses.MISSING or factory is not None
-    convert = partial(_replace_field, field.name) if validates and has_default else None
-    return Field(field.name, key, field.type, default, factory, convert=convert)
-
-
-def _describe_model_field(kind: Any, name: str, info: Any) -> Field:
-    config = kind.model_config
+def _describe_pydantic_field(name: str, info: Any, config: Mapping[str, Any]) -> Field:
     aliases = getattr(info.validation_alias, "choices", [info.validation_alias or name])
     input_keys = [alias for alias in aliases if isinstance(alias, str)]  # not an `AliasPath`
     if config.get("populate_by_name") or config.get("validate_by_name"):
         input_keys.append(name)
 
     validates = config.get("validate_default") if info.validate_default is None else info.validate_default
-    convert = partial(_validate_without, name) if validates and not info.is_required() else None
+    convert = partial(_validate_type, info) if validates and not info.is_required() else None
     key = info.serialization_alias or name
     return Field(name, key, info.annotation, info.default, info.default_factory, tuple(input_keys), convert)
 
 
-def _replace_field(name: str, value: Any, default: object) -> object:
-    return getattr(dataclasses.replace(value, **{name: default}), name)
+def _validate_type(info: Any, default: object) -> object:
+    """Convert a default to its field's type. The field's validators may count, or read other fields, so none runs."""
+    from pydantic import TypeAdapter  # noqa: PLC0415  (the class has loaded it)
+
+    constraints = [rule for rule in info.metadata if not hasattr(rule, "func")]
+    kind: Any = Annotated[info.annotation, *constraints] if constraints else info.annotation
+    return None if default is None else TypeAdapter(kind).validate_python(default)
 
 
-def _validate_without(name: str, model: Any, _default: object) -> object:
-    text = model.model_dump_json(exclude={name}, by_alias=True, round_trip=True, warnings=False)
-    return getattr(model.model_validate_json(text), name)
-
-
-def _apply_converter(attribute: Any, value: object, default: object) -> object:
+def _apply_converter(attribute: Any, default: object) -> object:
     """Return what the converter of an attrs field makes of its default; the default itself if that is no constant."""
     from attrs import NOTHING  # noqa: PLC0415  (it loads slowly, and the class has loaded it)
 
-    converter = attribute.converter
-    if default is NOTHING or (default is None and _may_be_factory(converter)):
+    convert = getattr(attribute.converter, "converter", attribute.converter)  # it may be an `attrs.Converter`
+    reads_other_fields = getattr(attribute.converter, "takes_self", False)
+    if default is NOTHING or reads_other_fields or (default is None and _may_be_factory(convert)):
         return default
-    if not hasattr(converter, "takes_self"):  # not an `attrs.Converter`
-        return converter(default)
-    return converter.converter(default, *[value] * converter.takes_self, *[attribute] * converter.takes_field)
+    return convert(default, attribute) if getattr(attribute.converter, "takes_field", False) else convert(default)
 
 
 def _may_be_factory(converter: object) -> bool:
@@ -211,29 +197,33 @@ def list_parts(value: object, count: int) -> Iterable[object]:
     return value.values() if isinstance(value, Mapping) else value
 
 
-def has_default_value(value: object, field: Field, *, converts: bool = True) -> bool:
-    """Return whether a field of `value` has its default. The result of a function such as `uuid4` is no default.
-
-    With `converts`, the result of the class's converters and validators for the default counts too.
-    """
+def has_default_value(value: Any, field: Field) -> bool:
+    """Return whether a field of `value` has its default. The result of a function such as `uuid4` is no default."""
     part = getattr(value, field.attribute, None)
-    factory = field.factory
-    if factory is None:
-        default = field.default
-    elif isinstance(factory, Hashable) and _is_constant(factory):
-        default = factory()
-    else:
-        fields = fields_of(part).values() if factory is type(part) else ()
-        return bool(fields) and all(has_default_value(part, inner, converts=converts) for inner in fields)
-
-    if (part == default) is True:  # an array compares by element
+    if not _has_constant_default(field):
+        fields: dict[str, Field] = fields_of(part) if field.factory is type(part) else {}
+        return bool(fields) and all(has_default_value(part, inner) for inner in fields.values())
+    if (part == _make_default(field)) is True:  # an array compares by element
         return True
-    if field.convert is None or not converts:
-        return False
+    return field.convert is not None and (part == _convert_default(value.__class__, field.attribute)) is True
+
+
+def _has_constant_default(field: Field) -> bool:
+    return field.factory is None or (isinstance(field.factory, Hashable) and _is_constant(field.factory))
+
+
+def _make_default(field: Field) -> object:
+    return field.default if field.factory is None else field.factory()
+
+
+@lru_cache(maxsize=MAX_CACHED_CLASSES)
+def _convert_default(kind: Any, attribute: str) -> object:
+    """Return what a class makes of the constant default of a field; a placeholder if the conversion fails."""
+    field: Any = find_fields(kind)[attribute]
     try:
-        return (part == field.convert(value, default)) is True
-    except Exception:  # the application's validators may raise anything
-        return False
+        return field.convert(_make_default(field))
+    except Exception:  # the application's converters may raise anything
+        return object()
 
 
 @lru_cache(maxsize=MAX_CACHED_CLASSES)

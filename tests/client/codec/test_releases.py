@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
 from datetime import timedelta
 from enum import Enum
-from typing import Any
+from typing import Annotated, Any
 from uuid import UUID, uuid4
 
 import attrs
@@ -128,16 +128,27 @@ class ValidatedDataclass:
 class Validated(pydantic.BaseModel, validate_default=True):
     amount: int
     ttl: timedelta = 60  # type: ignore[assignment]
-    currency: str = "eur"
+    currency: Annotated[str, pydantic.StringConstraints(to_upper=True)] = "eur"
+
+
+class Derived(pydantic.BaseModel, validate_default=True):
+    amount: int
+    currency: str | None = None
 
     @pydantic.field_validator("currency")
     @classmethod
-    def upper(cls, currency: str) -> str:
-        return currency.upper()
+    def derive(cls, currency: str | None, info: pydantic.ValidationInfo) -> str:
+        return currency or ("JPY" if info.data["amount"] > 99 else "EUR")
 
 
-def upper(text: str, _owner: object) -> str:
-    return text.upper()
+def derive_currency(currency: str, owner: Any) -> str:
+    return currency or ("JPY" if owner.amount > 99 else "EUR")
+
+
+@attrs.define
+class DerivedWithAttrs:
+    amount: int
+    currency: str = attrs.field(default="", converter=attrs.Converter(derive_currency, takes_self=True))  # type: ignore[misc]
 
 
 @attrs.define
@@ -145,7 +156,7 @@ class Converted:
     amount: int
     currency: str = attrs.field(default="eur", converter=str.upper)
     tags: tuple[str, ...] = attrs.field(factory=list, converter=tuple)  # type: ignore[assignment]
-    region: str = attrs.field(default="eu", converter=attrs.Converter(upper, takes_self=True))  # type: ignore[misc]
+    region: str = attrs.field(default="eu", converter=attrs.Converter(str.upper))  # type: ignore[misc]
     unit: str = attrs.field(default=None, converter=attrs.converters.default_if_none("cent"))  # type: ignore[misc]
 
 
@@ -183,6 +194,9 @@ async def deliver(kind: Any, value: object, workers_kind: Any, converter: Conver
         (WithFieldInfo, WithFieldInfo(5, currency="JPY"), Old, "$.currency"),
         (ValidatedDataclass, ValidatedDataclass(5, timedelta(1)), Old, "$.ttl"),
         (Validated, Validated(amount=5, currency="jpy"), Old, "$.currency"),
+        (Derived, Derived(amount=500, currency="JPY"), Old, "$.currency"),
+        (Derived, Derived(amount=500), Old, "$.currency"),
+        (DerivedWithAttrs, DerivedWithAttrs(500, "JPY"), Old, "$.currency"),
         (Converted, Converted(5, currency="jpy"), Old, "$.currency"),
     ],
 )
@@ -236,6 +250,16 @@ async def test_default_flags_call_no_factory_that_has_an_effect() -> None:
         await deliver(Numbered, Numbered(5), Old)
 
     assert numbers == [1, 1]
+
+
+@pytest.mark.parametrize("default", [None, 0])
+async def test_put_does_not_make_a_validator_skip_numbers(default: int | None) -> None:
+    numbers = [3, 2, 1]
+
+    class Invoice(pydantic.BaseModel, validate_default=True):
+        number: Annotated[int | None, pydantic.AfterValidator(lambda number: number or numbers.pop())] = default
+
+    assert [await deliver(Invoice, Invoice(), dict[str, int]) for _ in range(2)] == [{"number": 1}, {"number": 2}]
 
 
 async def test_converter_that_replaces_none_by_a_factory_gives_a_value() -> None:
