@@ -101,7 +101,7 @@ class JsonCodec(Generic[V]):
         if not misses:
             return Settings(value)
         has_current = current is not ... and current is not None
-        resetting = find_resetting(misses, value, current, self._converter.unstructure) if has_current else misses
+        resetting = find_resetting(misses, current, self._converter.unstructure) if has_current else misses
         return Settings(... if resetting else value, *_describe_near_misses(path, resetting + misses))
 
     def add_default_flags(self, value: V, data: bytes, optional: Collection[str] = ()) -> bytes:
@@ -151,7 +151,7 @@ def _describe_near_misses(path: str, misses: list[NearMiss]) -> tuple[InvalidRec
     named = list(distinct.values())[:MAX_NAMED_CAUSES]
     rest = [f"{len(distinct) - len(named)} more keys resemble absent fields"] if len(distinct) > len(named) else []
 
-    problems = [f"it has the unknown key {miss.location}, and lacks {miss.meant!r}" for miss in named]
+    problems = [f"it has the unknown key {miss.location}.{miss.name}, and lacks {miss.meant!r}" for miss in named]
     causes = [f"the unknown key {miss.name!r} instead of {miss.meant!r}" for miss in named]
     error = InvalidRecord(path, "; ".join([*problems, *rest, "correct the key, or give both keys"]))
     return error, "has " + "; ".join(causes + rest)

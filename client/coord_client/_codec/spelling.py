@@ -3,11 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections import defaultdict
 from functools import lru_cache
 from typing import Final
-
-from coord_client._codec.fields import MAX_CACHED_CLASSES
 
 MIN_MISSPELLED_LETTERS: Final = 4
 """Length of the shortest word that can be misspelled. Shorter words, such as "ms" and "s", differ by design."""
@@ -17,34 +14,12 @@ _COMMENT_PREFIXES: Final = ("#", "//", "_")
 
 
 def find_similar_names(keys: tuple[str, ...], fields: tuple[str, ...]) -> list[tuple[str, str]]:
-    """Return each pair of a key and a field that it resembles, without comparing each key with each field.
+    """Return each pair of a key and a field that it resembles.
 
     >>> find_similar_names(("limt", "size", "HOST"), ("host", "limit"))
     [('limt', 'limit'), ('HOST', 'host')]
     """
-    index, max_length = _build_index(fields)
-    pairs = []
-    for key in keys:
-        letters = "".join(_split_words(key))
-        if len(letters) <= max_length + 1:
-            close = {field for variant in _list_variants(letters) for field in index.get(variant, ())}
-            pairs += [(key, field) for field in sorted(close) if resembles(key, field)]
-    return pairs
-
-
-@lru_cache(maxsize=MAX_CACHED_CLASSES)
-def _build_index(fields: tuple[str, ...]) -> tuple[dict[str, list[str]], int]:
-    """Return the fields by their variants, and the length of the longest variant."""
-    index = defaultdict(list)
-    for field in fields:
-        for variant in _list_variants("".join(_split_words(field))):
-            index[variant].append(field)
-    return index, max(map(len, index))
-
-
-def _list_variants(letters: str) -> list[str]:
-    """Return a name, and that name without each of its letters. Two names that differ by one slip share a variant."""
-    return [letters[:position] + letters[position + 1 :] for position in range(len(letters) + 1)]
+    return [(key, field) for key in keys for field in fields if resembles(key, field)]
 
 
 def resembles(key: str, field: str) -> bool:
@@ -71,6 +46,7 @@ def resembles(key: str, field: str) -> bool:
     return word.isalpha() and len(word) >= MIN_MISSPELLED_LETTERS and _is_one_slip(typed, word)
 
 
+@lru_cache(maxsize=4096)  # each key is compared with each absent field
 def _split_words(name: str) -> list[str]:
     """Split a name in snake case, kebab case or camel case into its words and numbers, in lower case."""
     separated = re.sub(r"(?<=[a-z])(?=[A-Z])", "_", name)

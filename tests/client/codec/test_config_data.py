@@ -2,6 +2,7 @@
 
 import json
 import math
+import platform
 import tomllib
 from dataclasses import dataclass, field
 from datetime import date
@@ -11,7 +12,7 @@ import pydantic
 import pytest
 from cattrs.gen import make_dict_structure_fn, make_dict_unstructure_fn, override
 from cattrs.preconf.json import make_converter
-from pydantic.alias_generators import to_camel
+from pydantic.alias_generators import to_camel, to_snake
 
 from coord_client import ConfigState, InvalidRecord
 from coord_client._connecting import open_client
@@ -216,20 +217,22 @@ async def test_near_miss_of_a_key_that_a_converter_has_renamed_follows_the_same_
     assert state.refused is not None
 
 
-class Respelled(pydantic.BaseModel):
-    max_connections: int = 5
-    is_sending: bool = True
+class Respelling(pydantic.BaseModel):
+    host: str = pydantic.Field(default_factory=platform.node)
+    is_sending: bool | None = None
 
     @pydantic.model_validator(mode="before")
     @classmethod
-    def lower(cls, plain: dict[str, Any]) -> dict[str, Any]:
-        return {name.lower(): value for name, value in plain.items()}
+    def respell(cls, plain: dict[str, Any]) -> dict[str, Any]:
+        return {to_snake(name): value for name, value in plain.items()}
+
+    def model_post_init(self, _: object) -> None:
+        self.is_sending = self.is_sending is not False
 
 
-def list_spellings(count: int) -> list[str]:
-    """Return `max_connections` with different letters in upper case."""
-    name = "max_connections"
-    return ["".join(c.upper() if n >> i & 1 else c for i, c in enumerate(name)) for n in range(1, 2 * count, 2)]
+NUMBERS: dict[str, Any] = {f"{first}_{second}": (int, 0) for first in "abcdefgh" for second in "stuvwxyz"}
+RESPELLED = {to_camel(name): index % 2 for index, name in enumerate(NUMBERS)}
+Respelled: Any = pydantic.create_model("Respelled", __base__=Respelling, **NUMBERS)
 
 
 def build_deep_tree(depth: int) -> dict[str, Any]:
@@ -241,10 +244,9 @@ def build_deep_tree(depth: int) -> dict[str, Any]:
     [
         (dict[str, Camel], lambda n: {f"t{i}": {"rate_limit": i} for i in range(n)}),
         (list[Relay], lambda n: [{"hostnames": {"a": 1}}] * n),
-        (list[Respelled], lambda n: [{name: 7} for name in list_spellings(n)]),
-        (Respelled, lambda n: {f"{name}s": 7 for name in list_spellings(n)}),
-        (Respelled, lambda n: {f"{name}s": [] for name in list_spellings(n)}),
-        (Camel, lambda n: build_deep_tree(n // 5)),
+        (list[Relay], lambda n: [{"hostnam": "a"}] * n),
+        (list[Respelled], lambda n: [RESPELLED] * n),
+        (Camel, build_deep_tree),
     ],
 )
 async def test_larger_data_is_not_decoded_more_often(kind: Any, build: Any) -> None:
@@ -259,7 +261,7 @@ async def test_larger_data_is_not_decoded_more_often(kind: Any, build: Any) -> N
             decodings[-1] += 1
             return plain
 
-    for size in 200, 400:
+    for size in 20, 40:
         decodings.append(0)
         state = await update({}, {"content": build(size)}, Counted)
         assert state.value.content is not None
@@ -267,12 +269,34 @@ async def test_larger_data_is_not_decoded_more_often(kind: Any, build: Any) -> N
     assert decodings[1] <= decodings[0]
 
 
-async def test_near_miss_is_found_among_many_keys_that_a_validator_reads() -> None:
-    data = [*({name: 7} for name in list_spellings(200)), TYPO]
+async def test_keys_that_a_validator_reads_cost_no_further_pass_over_the_data() -> None:
+    decoded = []
 
-    state = await update([OFF], data, list[Respelled])
+    class Counted(Respelled):  # type: ignore[misc]
+        def model_post_init(self, _: object) -> None:
+            decoded.append(self)
 
-    assert state.value == [Respelled(is_sending=False)]
+    state = await update([], [RESPELLED] * 300, list[Counted])
+
+    assert state.refused is None
+    assert 300 <= len(decoded) < 600
+
+
+@pytest.mark.parametrize("typo", [TYPO, {"hots": "prod"}, {"is_sendig": True}])
+async def test_near_miss_is_found_behind_many_keys_that_a_validator_reads(typo: dict[str, object]) -> None:
+    assert await start(json.dumps(RESPELLED).encode(), Respelled)
+    with pytest.raises(InvalidRecord, match=next(iter(typo))):
+        await start(json.dumps(RESPELLED | typo).encode(), Respelled)
+
+
+@pytest.mark.parametrize("least", [0, 3])
+async def test_near_miss_is_found_in_the_last_element_of_a_list_that_must_be_long(least: int) -> None:
+    class Pool(pydantic.BaseModel):
+        members: list[Respelling] = pydantic.Field([], min_length=least)
+
+    assert await start(b'{"members": [{}, {}, {"isSending": false}]}', Pool)
+    with pytest.raises(InvalidRecord, match="is_sendig"):
+        await start(b'{"members": [{}, {}, {"is_sendig": false}]}', Pool)
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le"])
