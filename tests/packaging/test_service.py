@@ -4,14 +4,16 @@ import os
 import re
 import signal
 import socket
+import subprocess
 import sys
+from collections.abc import Mapping
 from pathlib import Path
 
 import pytest
 
 from tests.certificates import Authority, peer_tls_variables, serial_of
 from tests.e2e.clusters import TEST_TIMEOUT
-from tests.packaging.processes import PACKAGING, finished, new_network, started
+from tests.packaging.processes import PACKAGING, Server, finished, new_network, started
 
 UNIT = (PACKAGING / "coord.service").read_text()
 
@@ -30,6 +32,12 @@ atexit.register(hang_up)
 
 def command_of(key: str) -> str:
     return str(re.findall(rf"^{key}=(.*)", UNIT, re.MULTILINE)[0])
+
+
+def reload(server: Server, variables: Mapping[str, str]) -> subprocess.CompletedProcess[str]:
+    """Run the unit's `ExecReload` commands until one fails, as `systemctl reload` does."""
+    script = " && ".join(re.findall(r"^ExecReload=(.*)", UNIT, re.MULTILINE))
+    return finished(["sh", "-c", script], {**variables, "MAINPID": str(server.process.pid)}, server.log.parent)
 
 
 @pytest.mark.needs("systemd")
@@ -80,7 +88,7 @@ def test_server_notifies_systemd_and_reloads_on_sighup(tmp_path: Path) -> None:
             status = cert_files.key.stat()
             cert_files.key.write_bytes(bytes(status.st_size))
             os.utime(cert_files.key, ns=(status.st_atime_ns, status.st_mtime_ns))
-            finished(["sh", "-c", command_of("ExecReload")], {"MAINPID": str(server.process.pid)})
+            assert str(cert_files.key) in reload(server, variables).stderr
             server.until_logged("the earlier version stays in use")
             assert serial_of(address, authority.client_context()) == before
 
@@ -89,3 +97,32 @@ def test_server_notifies_systemd_and_reloads_on_sighup(tmp_path: Path) -> None:
             server.until(lambda: serial_of(address, authority.client_context()) != before)
             server.stop()
             assert systemd.recv(100) == b"STOPPING=1"
+
+
+@pytest.mark.e2e
+@pytest.mark.needs_linux("the command line in /proc")
+def test_reload_fails_and_doctor_warns_while_a_file_is_invalid(tmp_path: Path) -> None:
+    """The server's command differs from `ExecStart`, as with a drop-in."""
+    address, users = f"{new_network()}.1:2181", tmp_path / "the users.json"
+    users.write_text('{"ann": "secret"}')
+    command = ["coord", "serve", "--client", address, "--sasl-users", str(users)]
+    variables = {"COORD_REQUIRED_AUTH": "sasl"}
+
+    def doctor_names_the_file() -> bool:
+        findings = finished(["coord", "doctor"], {"COORD_SERVERS": address, "COORD_AUTH": "sasl:ann:secret"}).stdout
+        assert "security" in findings
+        return str(users) in findings
+
+    with started(command, variables, tmp_path / "log") as server:
+        server.until_logged("serves clients on")
+        users.write_text('{"ann": "secret",}')
+        failed = reload(server, variables)
+        assert failed.returncode != 0
+        assert str(users) in failed.stderr
+        server.until_logged("SIGHUP")
+        server.until(doctor_names_the_file)
+
+        users.write_text('{"ann": "secret"}')
+        assert reload(server, variables).returncode == 0
+        server.until(lambda: not doctor_names_the_file())
+        server.stop()

@@ -32,6 +32,25 @@ def test_error_of_any_class_causes_one_warning_even_without_a_message() -> None:
     assert warnings == ["cannot renew the password; the earlier version stays in use: StopIteration()"]
 
 
+def test_error_ends_when_a_link_points_to_the_earlier_file_again(tmp_path: Path) -> None:
+    link = tmp_path / "current"
+    (tmp_path / "valid").write_text("1")
+    (tmp_path / "invalid").write_text("one")
+    link.symlink_to("valid")
+    warnings: list[str] = []
+    renewable = Renewable("the number", lambda: int(link.read_text()), [link], warn=warnings.append)
+    has_error = []
+
+    for target in "invalid", "valid", "invalid":
+        link.unlink()
+        link.symlink_to(target)
+        assert renewable.renew() == 1
+        has_error.append(bool(renewable.last_error))
+
+    assert has_error == [True, False, True]
+    assert len(warnings) == 2
+
+
 def test_single_file_name_is_not_taken_for_a_sequence_of_names() -> None:
     with pytest.raises(TypeError, match="files must be a list of paths, not str"):
         Renewable("the password", str, "password.txt")

@@ -14,7 +14,7 @@ from typing import Generic, TypeVar
 
 import trio
 
-from coord.core.status import CertificateStatus
+from coord.core.status import CertificateStatus, SettingWarning
 from coord.server.configuration.settings import ConfigError
 from coord_protocol.renewable import Renewable
 
@@ -50,6 +50,22 @@ class SecretFiles(Generic[T]):
     def value(self) -> T:
         """Current value, for new connections."""
         return self._renewable.value
+
+    def reload_warning(self) -> SettingWarning | None:
+        """Return a warning for the status if the latest check has failed.
+
+        It names the files but not the reason, which may contain a user's name: any client can read the status.
+        """
+        error = self._renewable.last_error
+        if not error:
+            return None
+        names = [repr(str(file)) for file in dict.fromkeys(self._files)]
+        unusable = [name for name in names if name in error] or names
+        return SettingWarning(
+            table="security",
+            text=f"cannot reload {', '.join(unusable)}; the earlier version of {self._what} stays in use",
+            remedy="fix this before a restart, which would fail; the log has the reason, after `cannot renew`",
+        )
 
     async def check(self, *, is_forced: bool = False) -> None:
         """Read the files again if they have changed, or if `is_forced`. Return at once if an earlier check still runs.

@@ -66,6 +66,34 @@ async def test_file_that_hangs_delays_neither_other_files_nor_the_stop(
         released.set()
 
 
+@pytest.mark.parametrize("key", [b"", b"the cluster's secret"])
+async def test_status_names_only_the_unusable_files_and_nothing_of_their_content(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, key: bytes
+) -> None:
+    monkeypatch.setattr(secrets_module, "CHECK_INTERVAL", 0.01)
+    files, users = Authority(tmp_path).issue("127.0.0.1"), tmp_path / "users"
+    users.write_text("{}")
+    secrets = Secrets(Settings(sasl_users=users, tls=TlsSettings(cert=files.cert, key=files.key)))
+    before, private_key = secrets.status(key).warnings, files.key.read_bytes()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(secrets.watch)
+        users.write_text('{"private-name": ""}')
+        files.key.unlink()
+        await until(lambda: len(secrets.status(key).warnings) == len(before) + 2)
+        shown = str(secrets.status(key))
+
+        users.write_text("{}")
+        files.key.write_bytes(private_key)
+        await until(lambda: secrets.status(key).warnings == before)
+        nursery.cancel_scope.cancel()
+
+    assert str(users) in shown
+    assert str(files.key) in shown
+    assert str(files.cert) not in shown
+    assert "private-name" not in shown
+
+
 async def test_server_warns_of_an_expiring_file_once_a_day(
     tmp_path: Path, mock_clock: trio.testing.MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
