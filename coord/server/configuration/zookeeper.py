@@ -8,6 +8,7 @@ import os
 import re
 import shlex
 from collections.abc import Mapping
+from contextlib import suppress
 from glob import glob
 from pathlib import Path
 from typing import Final
@@ -37,6 +38,14 @@ _HARMLESS_VARIABLE: Final = re.compile(
 """Matches `NAME=value` for the variables that configure no server: those that Kubernetes sets for each service and
 Docker for each link, those of an installation, and the usual variables of applications."""
 
+_IMAGE_DATA: Final = Path("/data/coord-data")
+"""The default data directory in coord's image, whose working directory is /data."""
+
+_OTHER_VOLUME: Final = re.compile(
+    r"/var/lib/(zookeeper|coord)(/.*)? | /bitnami(/zookeeper(/data)?)? | (/opt)?/zookeeper[^/]*/data", re.VERBOSE
+)
+"""Matches the mount points at which other images, such as Confluent's and Bitnami's, and coord's unit keep the data."""
+
 
 def zookeeper_variables(environment: Mapping[str, str]) -> list[str]:
     """Return the names of the variables that configure a ZooKeeper server. An empty variable counts as not set."""
@@ -65,7 +74,7 @@ def refuse_zookeeper_file(file: Path) -> None:
 
 def refuse_zookeeper_data(settings: Settings) -> None:
     """Raise `ConfigError` if the server would found a cluster with an empty tree, although ZooKeeper's files are in its
-    data directory, in a subdirectory, or in the parent directory."""
+    data directory, in a subdirectory, or in the parent directory, or although the image's volume is misplaced."""
     data = Path(os.path.abspath(settings.data))
     if settings.join is not None or os.path.exists(data / IDENTITY_NAME):
         return
@@ -85,6 +94,21 @@ def refuse_zookeeper_data(settings: Settings) -> None:
             f"{found[0] / 'myid'}: coord does not read ZooKeeper's file; delete it, and give --id and --members;"
             f" {GUIDE} has a table of the settings"
         )
+
+    # A relative path is the default. An operator who names the directory in full has chosen it.
+    if data == _IMAGE_DATA and not settings.data.is_absolute() and (volume := _find_other_volume()):
+        raise ConfigError(
+            f"a volume is mounted at {volume}, but this server would start empty in {data}: mount the volume at"
+            f" {data.parent} instead; {GUIDE} has the steps for ZooKeeper's data."
+            f" To start empty beside that volume, give --data {data}"
+        )
+
+
+def _find_other_volume() -> str | None:
+    """Return a mount point that `_OTHER_VOLUME` matches. `os.path.ismount` would miss some bind mounts."""
+    with suppress(OSError), open("/proc/self/mounts", errors="replace", newline="\n") as mounts:
+        return next(filter(_OTHER_VOLUME.fullmatch, (line.split(" ")[1] for line in mounts)), None)
+    return None
 
 
 def _build_migration_command(settings: Settings, directories: list[Path]) -> str:
