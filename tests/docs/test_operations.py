@@ -32,6 +32,7 @@ CHECKS = {
     ("production", "Start a secure cluster"): """
 third=$!
 export COORD_PROFILE=$PWD/coord-cluster/operator/profile.toml
+coord app add shop
 coord put /kept before --profile coord-cluster/apps/shop/profile.toml
 coord put -p /shop/orders/n- --sequence > first
 kill $(jobs -p | sed -n 2p)

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from coord.core.state.log.feature_levels import LATEST_FEATURE_LEVEL
 from coord.version import __version__
 from coord_client import CoordError, NoAuth
 from coord_client.renewal import tls_files
@@ -27,6 +28,7 @@ from tests.docs.reader import (
 from tests.packaging.processes import new_network
 
 PAGE = "coord/docs/guides/production.md"
+SECURITY_PAGE = "coord/docs/guides/security.md"
 TEST_TIMEOUT = 400  # seconds for the whole script
 NEXT_RELEASE = f"{__version__}.post1"
 
@@ -101,22 +103,22 @@ def test_six_commands_lead_to_a_lock_that_only_its_application_can_use(tmp_path:
     run_script(f"{script}kill $(jobs -p); wait", shell_environment(), tmp_path)
 
     assert len(commands.splitlines()) == 6
-    assert "shop holds the lock" in (tmp_path / "output").read_text()
+    assert "demo holds the lock" in (tmp_path / "output").read_text()
     with serving(folder):
         (other,) = coord("app", "add", "other", "--folder", folder, "--timeout=60").lines
-        with connect(profile=folder / "apps/shop/profile.toml") as shop, shop.lock("/report"):
-            shop.put("/config/database", b"secret", make_parents=True)
-            shop.lock("/leased").lease("run-1").acquire(ttl=600)
-            shop.queue("/jobs").put(b"secret")
-            shop.counter("/visits").add(1)
+        with connect(profile=folder / "apps/demo/profile.toml") as demo, demo.lock("/report"):
+            demo.put("/config/database", b"secret", make_parents=True)
+            demo.lock("/leased").lease("run-1").acquire(ttl=600)
+            demo.queue("/jobs").put(b"secret")
+            demo.counter("/visits").add(1)
             paths = ["/"]
             for path in paths:
-                paths += [f"{path.rstrip('/')}/{name}" for name in shop.get_children(path)]
+                paths += [f"{path.rstrip('/')}/{name}" for name in demo.get_children(path)]
 
             for tls in False, tls_files(folder / "ca/clients-ca.pem"):
                 with pytest.raises(CoordError), connect(servers, tls=tls, connect_timeout=1):
                     pytest.fail("a client without credentials has a session")
-            assert_locked_out(servers, other, [f"/shop{path}".rstrip("/") for path in paths])
+            assert_locked_out(servers, other, [f"/demo{path}".rstrip("/") for path in paths])
 
 
 def assert_locked_out(servers: str, profile: str, paths: list[str]) -> None:
@@ -154,7 +156,25 @@ def test_new_member_gets_a_vote_and_serves_the_application(tmp_path: Path) -> No
         kill $(jobs -p | sed -n 2p)
         {replacement()}
         coord member list | grep '^ *4 *voter'
-        coord lock /report --profile coord-cluster/apps/shop/profile.toml --servers 127.0.0.1:2184/shop -- true
+        coord lock /report --profile coord-cluster/apps/demo/profile.toml --servers 127.0.0.1:2184/demo -- true
+    """
+
+    run_script(script.replace("127.0.0.1", f"{new_network()}.1"), shell_environment(), tmp_path)
+
+
+def first_steps_of_security() -> str:
+    """Return the commands with which the guide to security adds, removes and rekeys an application."""
+    steps = [*blocks(SECURITY_PAGE, "Add an application"), blocks(SECURITY_PAGE, "Replace leaked credentials")[0]]
+    return "".join(text for _, text in steps)
+
+
+@pytest.mark.e2e
+@pytest.mark.needs("bash")
+def test_guide_to_security_continues_with_the_first_cluster(tmp_path: Path) -> None:
+    script = f"""
+        {decode_commands("Start a secure cluster")}
+        export COORD_PROFILE=$PWD/coord-cluster/operator/profile.toml
+        {first_steps_of_security()}
     """
 
     run_script(script.replace("127.0.0.1", f"{new_network()}.1"), shell_environment(), tmp_path)
@@ -165,6 +185,14 @@ def check_out(directory: Path, release: str) -> None:
     copy_sources(directory)
     version = directory / "coord" / "version.py"
     version.write_text(version.read_text().replace(__version__, release))
+
+
+def remove_latest_feature_level(checkout: Path) -> None:
+    """Turn a checkout into a release that refuses the data of a cluster that today's release has started."""
+    file = checkout / "coord/core/state/log/feature_levels.py"
+    table_end = "\nLEASE_SAFETY_LEVEL:"
+    assert table_end in file.read_text()
+    file.write_text(file.read_text().replace(table_end, f"del FEATURE_LEVELS[{LATEST_FEATURE_LEVEL}]\n{table_end}"))
 
 
 def prometheus_settings(host: str) -> str:
@@ -188,6 +216,7 @@ def test_no_write_is_lost_from_installation_to_replacement(
 ) -> None:
     """A client writes and holds a lock all the time. Member 2 is lost before member 4 replaces it."""
     check_out(tmp_path / "old", __version__)
+    remove_latest_feature_level(tmp_path / "old")
     check_out(tmp_path / "new", NEXT_RELEASE)
     uv("export", "--frozen", "--no-hashes", "--no-emit-workspace", "--output-file", tmp_path / "versions")
     environment = {name: value for name, value in os.environ.items() if not name.startswith(("COORD_", "PYTHON"))} | {
@@ -198,6 +227,7 @@ def test_no_write_is_lost_from_installation_to_replacement(
     }
     script = "".join(decode_commands(section) + checks for section, checks in CHECKS.items())
     script += re.sub(r"\{ coord serve .* \}", "start 4", replacement()) + AFTER_REPLACEMENT
+    script += first_steps_of_security()
     host = f"{new_network()}.1"
     (tmp_path / "prometheus.yml").write_text(prometheus_settings(host))
 
