@@ -9,6 +9,7 @@ import sys
 from codecs import BOM_UTF8
 from contextlib import suppress
 from dataclasses import replace
+from io import TextIOWrapper
 from pathlib import Path
 from types import ModuleType
 from typing import IO, Final
@@ -78,14 +79,18 @@ def shell(cluster: ClusterOptions, *, script: IO[bytes] | None) -> None:
 
 
 def _run_script(commands: click.Group, script: IO[bytes]) -> int:
-    for number, data in enumerate(iter(lambda: read_line(script), b""), start=1):
-        # `os.fsdecode` would raise on Windows for a script in a legacy code page.
-        line = data.removeprefix(BOM_UTF8).decode(sys.getfilesystemencoding(), "surrogateescape")
-        if line.strip() in EXIT_COMMANDS:
-            break
-        if code := _run_line(commands, line):
-            click.echo(f"the script stopped at line {number}", err=True)
-            return code
+    lines = TextIOWrapper(script, "latin-1")  # ends a line at LF, CRLF or CR, and keeps all other bytes
+    try:
+        for number, text in enumerate(iter(lambda: read_line(lines), ""), start=1):
+            # `os.fsdecode` would raise on Windows for a script in a legacy code page.
+            line = text.encode("latin-1").removeprefix(BOM_UTF8).decode(sys.getfilesystemencoding(), "surrogateescape")
+            if line.strip() in EXIT_COMMANDS:
+                break
+            if code := _run_line(commands, line):
+                click.echo(f"the script stopped at line {number}", err=True)
+                return code
+    finally:
+        lines.detach()  # the wrapper would close stdin
     return ExitCode.DONE
 
 

@@ -19,6 +19,20 @@ def test_script_runs_in_one_session(coord_address: str) -> None:
     assert shell.ask("ls").lines == ["zookeeper"]
 
 
+@pytest.mark.parametrize("end", [b"\n", b"\r\n", b"\r"])
+def test_script_may_have_any_line_ends(coord_address: str, end: bytes) -> None:
+    """The script is longer than the limit for one line. The value has bytes at which `str.splitlines` would split."""
+    comments = [b"#" * 600_000] * 2
+    value = "à\u0085\u2028\f.".encode()
+    script = end.join([*comments, b"put /ends '%b'" % value, b"", b"get /missing", b"put /ends later"])
+    shell = Shell(coord_address)
+
+    ended = shell.ask("shell", stdin=script)
+
+    assert "line 5" in ended.stderr
+    assert shell.ask("get", "/ends").stdout == value
+
+
 def test_backslash_in_double_quotes_escapes_only_a_quote_or_a_backslash(coord_address: str) -> None:
     shell = Shell(coord_address)
 

@@ -2,7 +2,7 @@
 
 import sys
 from collections.abc import Iterable
-from typing import IO, Final
+from typing import IO, AnyStr, Final
 
 import click
 
@@ -13,8 +13,8 @@ MAX_LINE_BYTES: Final = 1024 * 1024
 """Maximum length of a line of input. A server accepts no longer request by default."""
 
 
-def read_line(file: IO[bytes]) -> bytes:
-    """Return the next line with its newline, or b"" at the end of the file. Raises `Failure` if it is too long."""
+def read_line(file: IO[AnyStr]) -> AnyStr:
+    """Return the next line with its newline; empty at the end of the file. Raises `Failure` if it is too long."""
     line = file.readline(MAX_LINE_BYTES + 1)
     if len(line) > MAX_LINE_BYTES:
         name = getattr(file, "name", "stdin")
