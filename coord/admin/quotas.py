@@ -1,13 +1,21 @@
 """The use of quotas, for `coord quota`, `coord doctor` and `coord top`."""
 
-from typing import NamedTuple
+import shlex
+from contextlib import suppress
+from typing import Final, NamedTuple
 
 from coord.admin.requests import call_extension
-from coord.core.state.znodes.quotas import Quota, QuotaUse
-from coord.core.state.znodes.sizes import Size
+from coord.core.state.znodes.acl import OPEN, inherit
+from coord.core.state.znodes.quotas import MAX_LIMIT, OVERHEAD_BYTES_PER_ZNODE, Quota, QuotaUse
+from coord.core.state.znodes.sizes import Size, count_overhead
 from coord_client import Client
+from coord_protocol.errors import NoAuth, NoNode
 from coord_protocol.extensions.quotas import ReadQuotasRequest, ReadQuotasResponse
+from coord_protocol.paths import is_within
 from coord_protocol.requests import OpCode
+
+PATH_LENGTH: Final = 200  # characters; the paths for which `OVERHEAD_BYTES_PER_ZNODE` is meant
+QUEUE_MAY_STALL: Final = "long ACLs or paths can fill this quota's overhead, and a full queue then cannot drain"
 
 
 class QuotaListing(NamedTuple):
@@ -42,3 +50,31 @@ async def read_quotas(client: Client) -> QuotaListing:
         if is_last_page:
             return QuotaListing(sorted(found.values()), is_filtered)
         skip = page.next
+
+
+async def advise_on_overhead(client: Client, use: QuotaUse) -> str | None:
+    """Return the command that gives a quota enough overhead to drain a full queue, or None if it has enough.
+
+    The claim of an item is exempt from the quota only up to `OVERHEAD_BYTES_PER_ZNODE`. With larger znodes, the limit
+    for the number of znodes must therefore be reached before the limit for the overhead.
+    """
+    quota, used = use.quota, use.used
+    if not quota.is_hard:
+        return None
+
+    chroot = client.session.chroot
+    path = chroot.to_client(use.path) if is_within(use.path, chroot.to_server("/")) else "/"
+    acl = OPEN
+    with suppress(NoAuth, NoNode):
+        entries, _ = await client.get_acl(path)
+        acl = inherit(tuple(entries))
+    average = used.overhead_bytes // max(used.znodes, 1)  # shows the ACLs further down
+    per_znode = max(count_overhead("/" * PATH_LENGTH, acl), average)
+
+    fitting = quota.max_overhead_bytes // per_znode
+    if per_znode <= OVERHEAD_BYTES_PER_ZNODE or 0 <= quota.hard_znodes < fitting:
+        return None
+    znodes = quota.hard_znodes if quota.hard_znodes >= 0 else max(fitting, used.znodes)
+    # Each item may also get a znode for its error. The overhead that every quota allows is left for the claims.
+    needed = max(znodes * (2 * per_znode - OVERHEAD_BYTES_PER_ZNODE), quota.hard_data_bytes, 2 * used.data_bytes)
+    return f"coord quota set {shlex.quote(use.path)} --max-znodes {znodes} --max-bytes {min(needed, MAX_LIMIT)}"

@@ -10,7 +10,7 @@ from typing import Final
 
 import click
 
-from coord.admin.quotas import QuotaListing, read_quotas
+from coord.admin.quotas import QUEUE_MAY_STALL, QuotaListing, advise_on_overhead, read_quotas
 from coord.cli.common.cluster import ClusterOptions
 from coord.cli.common.cluster_options import cluster_options
 from coord.cli.common.exit_codes import ExitCode, Failure
@@ -25,6 +25,7 @@ from coord_client import OPEN_ACL_UNSAFE, Client, Create, Delete, Op, Set
 from coord_protocol.errors import BadVersion, ExtensionUnavailable, NoAuth, NodeExists, NoNode, NotEmpty
 from coord_protocol.paths import parent_of
 from coord_protocol.policies import require_short_subtree
+from coord_protocol.printable import printable
 
 LIMIT: Final = click.IntRange(0, MAX_LIMIT)
 SIZE: Final = ByteSize(0, LIMIT.max)
@@ -66,7 +67,10 @@ def quota() -> None:
 @click.option("--replace", is_flag=True, help="Remove the limits that are not given.")
 @cluster_options
 def set_(cluster: ClusterOptions, *, path: str, replace: bool, **limits: int | None) -> None:
-    """Set limits of the quota of PATH, and keep its other limits. Exits with 1 if PATH does not exist."""
+    """Set limits of the quota of PATH, and keep its other limits. Exits with 1 if PATH does not exist.
+
+    If long ACLs could fill the quota so that a queue cannot drain, a warning names the --max-bytes that it needs.
+    """
     directory = _get_quota_directory(cluster, path)
     given = {name: limit for name, limit in limits.items() if limit is not None}
     if not given:
@@ -82,7 +86,12 @@ def set_(cluster: ClusterOptions, *, path: str, replace: bool, **limits: int | N
             while True:  # until the command's timeout
                 with suppress(BadVersion, NodeExists):  # another client has changed the quota since it was read
                     await _write_limits(client, directory, given, keeps_others=not replace)
-                    return
+                    break
+
+        with suppress(ExtensionUnavailable):  # ZooKeeper does not limit the overhead
+            for use in (await read_quotas(client)).quotas:
+                if use.path == path and (command := await advise_on_overhead(client, use)):
+                    click.echo(printable(f"warning: {QUEUE_MAY_STALL}; run `{command}`"), err=True)
 
     cluster.write(or_as_operator(write))
 

@@ -1,8 +1,12 @@
 """`coord quota`."""
 
+import re
+from contextlib import suppress
+
 import pytest
 
 from coord.core.frontend.handlers.quotas import MAX_PAGE_QUOTAS
+from coord_client import ACL, QuotaExceeded
 from coord_client.sync import connect
 from tests.cli.commands import Shell
 from tests.servers import SERVER_KINDS
@@ -61,6 +65,58 @@ def test_list_has_the_quotas_of_all_pages(coord_address: str) -> None:
             client.create(f"/zookeeper/quota{path}/zookeeper_limits", b"count=5,bytes=-1", make_parents=True)
 
     assert [row["path"] for row in Shell(coord_address).ask("quota", "list", "--json").document] == paths
+
+
+def team_acl(size: int) -> list[ACL]:
+    return [ACL(31, "ip", "127.0.0.1"), *(ACL(31, "sasl", f"user{number}") for number in range(size - 1))]
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("limit", ["--max-znodes=100", "--max-bytes=1kB"])
+def test_named_limits_let_a_full_queue_with_long_acls_drain(coord_address: str, limit: str) -> None:
+    """Each item fails once, so that it also has a znode for its error."""
+    ask = Shell(coord_address).ask
+    with connect(coord_address, auth=[("digest", "ann:pw")]) as client:
+        client.create("/team", acl=team_acl(80))
+
+        (command,) = re.findall("`coord (.*)`", ask("quota", "set", "/team", limit).stderr)
+        assert command in ask("doctor", "--json").text
+        assert ask(*command.split()).stderr == ""
+        assert "--max-bytes" not in ask("doctor", "--json").text
+
+        queue = client.queue("/team/jobs", retry_delay=0.01)
+        count = 0
+        with suppress(QuotaExceeded):
+            while count < 200:
+                queue.put(b"")
+                count += 1
+        assert 40 < count < 100
+        for _ in range(2 * count):
+            with suppress(KeyError), queue.take(timeout=10) as item:
+                if item.attempt == 1:
+                    raise KeyError
+        assert client.get_children("/team/jobs/items") == []
+
+
+def test_long_acls_below_the_root_of_a_quota_are_noticed(coord_address: str) -> None:
+    with connect(coord_address) as client:
+        client.create("/team")
+        client.create("/team/inner", acl=team_acl(40))
+
+    assert "--max-bytes" in Shell(coord_address).ask("quota", "set", "/team", "--max-znodes=3000").stderr
+
+
+@pytest.mark.parametrize(
+    ("entries", "limit"),
+    [(4, "--max-znodes=1000000"), (4, "--max-bytes=1"), (8, "--max-znodes=9"), (80, "--warn-znodes=9")],
+)
+def test_quota_with_room_for_its_acls_gets_no_warning(coord_address: str, entries: int, limit: str) -> None:
+    with connect(coord_address) as client:
+        client.create("/team", acl=team_acl(entries))
+
+    ended = Shell(coord_address).ask("quota", "set", "/team", limit)
+
+    assert (ended.code, ended.stderr) == (0, "")
 
 
 def test_quota_without_effect_is_refused(coord_address: str) -> None:

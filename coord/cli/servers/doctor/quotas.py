@@ -1,16 +1,18 @@
-"""The check of `coord doctor` for quotas that are nearly full."""
+"""The check of `coord doctor` for quotas that are nearly full, or too small for their ACLs."""
 
 from collections.abc import Iterator
 
 import trio
 
-from coord.admin.quotas import QuotaListing, read_quotas
+from coord.admin.quotas import QUEUE_MAY_STALL, QuotaListing, advise_on_overhead, read_quotas
 from coord.cli.common.cluster import ClusterOptions
 from coord.cli.common.unfiltered import read_unfiltered
 from coord.cli.servers.doctor.acls import MAX_NAMED, SURVEY_TIMEOUT
 from coord.cli.servers.doctor.findings import Finding, bad, ok, unknown, warn
 from coord.cli.servers.doctor.servers import FULL
 from coord.core.state.znodes.quotas import QuotaUse
+from coord_client import Client
+from coord_client._runtime.concurrency import for_each
 from coord_protocol.errors import CoordError, ExtensionUnavailable
 
 
@@ -19,13 +21,27 @@ async def check_quotas(cluster: ClusterOptions) -> list[Finding]:
     try:
         with trio.move_on_after(SURVEY_TIMEOUT):
             async with cluster.connect(connect_timeout=cluster.timeout) as client:
-                listing = await read_unfiltered(client, read_quotas, lambda listing: listing.is_filtered)
-                return list(_evaluate(listing))
+                listing, warnings = await read_unfiltered(client, _read, lambda found: found[0].is_filtered)
+                return [*warnings[:MAX_NAMED], *_evaluate(listing)]
     except ExtensionUnavailable:
         return []
     except CoordError as error:
         return [unknown("quotas", f"not checked: {error}")]
     return [unknown("quotas", f"not checked: they could not be read in {SURVEY_TIMEOUT:g} s")]
+
+
+async def _read(client: Client) -> tuple[QuotaListing, list[Finding]]:
+    """Return the quotas, and a warning for each quota that needs more overhead."""
+    listing = await read_quotas(client)
+    warnings: list[Finding] = []
+
+    async def check(use: QuotaUse) -> None:
+        if command := await advise_on_overhead(client, use):
+            remedy = f"run `{command}` with the operator's profile"
+            warnings.append(warn("quota overhead", f"{use.path}: {QUEUE_MAY_STALL}", remedy))
+
+    await for_each(listing.quotas, check)
+    return listing, sorted(warnings, key=lambda warning: warning.message)
 
 
 def _evaluate(listing: QuotaListing) -> Iterator[Finding]:
