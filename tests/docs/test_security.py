@@ -228,6 +228,7 @@ def test_other_clients_use_the_folder_and_keep_their_znodes_private(tmp_path: Pa
 @pytest.mark.e2e
 @pytest.mark.needs("openssl")
 def test_guide_closes_a_cluster_and_sets_up_a_tenant(tmp_path: Path) -> None:
+    add_password, remove_password = decode_commands("Change the ACLs of a subtree")
     superuser, close_root, erase_history, tenant, as_tenant = decode_commands("Secure a cluster with your own files")
     script = f"""
         refused() {{ "$@" && return 1; [ $? = 4 ]; }}
@@ -240,6 +241,12 @@ def test_guide_closes_a_cluster_and_sets_up_a_tenant(tmp_path: Path) -> None:
         ({as_tenant})
         refused coord put --if-absent /mine
         refused coord put --if-absent /shop/report/mine
+        export COORD_AUTH=digest:shop:secret
+        echo other > new-password
+        {add_password}
+        ({remove_password}
+        coord get /shop/report)
+        refused coord get /shop/report
     """
 
     run_script(script, one_server(), tmp_path, 60)

@@ -10,12 +10,17 @@ import click
 from coord.cli.common.acl_option import acl_documents, acl_entry
 from coord.cli.common.cluster import ClusterOptions
 from coord.cli.common.cluster_options import cluster_options
+from coord.cli.common.exit_codes import Failure
+from coord.cli.common.formatting import quantity
 from coord.cli.common.lines import print_lines, read_line
 from coord.cli.common.parameters import VERSION, json_option
+from coord.cli.common.progress import progress_bar
 from coord.cli.common.work import or_as_operator
 from coord.cli.common.znode_documents import stat_document
 from coord.cli.common.znode_paths import path_argument
+from coord.cli.znodes.subtree_acl import Others, SubtreeAclChange
 from coord.core.state.znodes.acl import digest_of, fix_up
+from coord.core.state.znodes.system import is_system_path
 from coord_client import ACL, Client, Stat
 from coord_client._profiles.values import format_acl
 from coord_protocol.requests import ANY_VERSION
@@ -62,10 +67,39 @@ def get(cluster: ClusterOptions, *, path: str, as_json: bool) -> None:
     type=VERSION,
     help="Replace only if the ACL has this version (`aversion` of `coord get --stat`); otherwise exit with 1.",
 )
+@click.option("-r", "--recursive", is_flag=True, help="Also give the descendants the ACL that they would now inherit.")
+@click.option(
+    "--others",
+    type=click.Choice(["keep", "replace"]),
+    help="With -r: keep or replace the ACLs that are not inherited from PATH.",
+)
 @json_option
 @cluster_options
-def set_(cluster: ClusterOptions, *, path: str, entries: tuple[ACL, ...], version: int | None, as_json: bool) -> None:
-    """Replace all entries and print the ACL's new version. The ACLs of children do not change."""
+def set_(
+    cluster: ClusterOptions,
+    *,
+    path: str,
+    entries: tuple[ACL, ...],
+    version: int | None,
+    recursive: bool,
+    others: Others | None,
+    as_json: bool,
+) -> None:
+    """Replace all entries and print the ACL's new version. Without -r, the children keep their ACLs.
+
+    With -r, the command first reads the subtree. If a descendant has neither the old nor the new inherited ACL, the
+    command lists it, changes nothing and exits with 1, unless --others is given. PATH changes after its descendants, so
+    an interrupted run can be repeated. Unless you are an operator, you need the permissions r and a in both ACLs.
+
+    The path of a lock whose ACL has been changed is no longer deleted when the lock is idle.
+    """
+    server_path = cluster.chroot + path
+    passes_on_acl = server_path != "/" and not is_system_path(server_path)
+    if others and not recursive:
+        raise click.UsageError("--others requires --recursive")
+    if recursive and not passes_on_acl:
+        raise click.UsageError(f"the children of {path} do not inherit its ACL; leave out -r, or name a subtree")
+
     expected_version = ANY_VERSION if version is None else version
     digests = tuple((scheme, digest_of(text.encode())) for scheme, text in cluster.auth if scheme == "digest")
 
@@ -78,11 +112,29 @@ def set_(cluster: ClusterOptions, *, path: str, entries: tuple[ACL, ...], versio
             new_acl = fix_up(entries, digests) or entries
         return await client.set_acl(path, new_acl, expected_version)
 
-    stat = cluster.write(or_as_operator(write))
+    if recursive:
+        stat = _change_subtree(cluster, SubtreeAclChange(path, entries, expected_version, others, digests))
+    else:
+        stat = cluster.write(or_as_operator(write))
+        if stat.num_children:
+            remedy = "; --recursive changes them too" if passes_on_acl else ""
+            click.echo(f"note: the children keep their ACLs{remedy}", err=True)
+
     if as_json:
         click.echo(json.dumps({"path": path, **stat_document(stat)}))
     else:
         click.echo(stat.aversion)
+
+
+def _change_subtree(cluster: ClusterOptions, change: SubtreeAclChange) -> Stat:
+    try:
+        with progress_bar("changing ACLs", change.tally.read):
+            return cluster.run(change.run, writes=True)
+    except Failure as error:
+        if not change.changed:
+            raise
+        state = f"changed at least {quantity(change.changed, 'ACL')} before this error; repeat the command to finish"
+        raise Failure(f"{error.message}\n{state}", error.exit_code) from None
 
 
 @acl.command(short_help="Print the digest of a password, for the super user or an ACL.")
