@@ -1,4 +1,4 @@
-"""Grants on trio. A cancelled scope stays cancelled, and its nurseries and threads end before it does."""
+"""Grants on trio. A cancelled scope stays cancelled, and ends only after the work that it has not abandoned."""
 
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextvars import copy_context
@@ -32,7 +32,7 @@ class TrioBlock(Block):
         # After a blocked event loop, the grant's timer could run one step later than the block.
         self._scope.deadline = time
 
-    def cancel_once(self) -> None:
+    def cancel_for_stop(self) -> None:
         self._scope.cancel()  # trio cannot cancel only once, so a cleanup needs a shield
 
     def cancel(self) -> None:

@@ -23,11 +23,11 @@ step, which deletes its znode and admits the next waiter. A release frees the lo
 only after the cleanup. A lock whose block has left work behind *lingers*: it is freed when that work has ended.
 
 *Cleanup* is what the work does after its cancellation, such as a rollback. It gets `CLEANUP_AFTER_STOP` (5 s) in a
-graceful shutdown, and about `CLEANUP_AFTER_LOSS` (1 s) after a loss.
+graceful shutdown. After a loss, it gets about `CLEANUP_AFTER_LOSS` (1 s), but only the margin if time has run out.
 
 A *block* is the code that runs under a grant. A variable named `blocks` lists the enclosing blocks by their grants.
 
-No module here knows the runtime. In the order of reading:
+No module here imports trio or asyncio. In the order of reading:
 
     life_cycle   decides the phase of a grant, and explains the grant's times
     grant        `GrantState`: runs the life cycle on a timer, and cancels the block when that is due

@@ -17,7 +17,7 @@ OVERDUE_AFTER: Final = 0.1
 
 
 class Leftovers:
-    """The work that a block has given up, but that still runs. Only asyncio has any, so this class has none."""
+    """The work that a block has given up, but that still runs. Only the subclass for asyncio ever finds any."""
 
     existed_at_end = False
     """Whether the block had leftovers when it ended."""
@@ -51,7 +51,7 @@ class Block(ABC):
     """The thread whose `with` statement this is; None for async code, and for the function of `run`."""
 
     @abstractmethod
-    def cancel_once(self) -> None:
+    def cancel_for_stop(self) -> None:
         """Interrupt the code at the end of a grace period. Its grant is still valid, so it may clean up."""
 
     @abstractmethod
@@ -66,7 +66,7 @@ class Block(ABC):
         """Take note of the time at which the grant is lost, if the runtime can cancel by a deadline of its own."""
 
     def is_cleaning_up(self) -> bool:
-        """Return whether tasks that `cancel_once` has reached still run, although the block's code has ended."""
+        """Return whether tasks that `cancel_for_stop` has reached still run, although the block's code has ended."""
         return False
 
     def on_watched(self) -> None:  # noqa: B027

@@ -41,12 +41,12 @@ _blocks: ContextVar[Nesting] = ContextVar("coord_client.blocks", default=NO_BLOC
 _acquired: ContextVar[tuple[GrantState, ...]] = ContextVar("coord_client.acquired", default=())
 """Grants with a grace period that the running task, or a task that has started it, has taken with `acquire`."""
 
-_thread: ContextVar[object] = ContextVar("coord_client.thread", default=None)
+_acting_for: ContextVar[object] = ContextVar("coord_client.thread", default=None)
 """Identity of the thread for which the running task makes a call to `coord_client.sync`. Within `on_behalf_of`, the
 task itself. None in other tasks."""
 
 _open_thread_block: ContextVar[OpenBlock | None] = ContextVar("coord_client.open_thread_block", default=None)
-"""Opens the blocks of `_thread`, if the running task stands for a `with` statement of that thread."""
+"""Opens the blocks of `_acting_for`, if the running task stands for a `with` statement of that thread."""
 
 task_holders: Final[dict[object, object]] = {}
 """The tasks that hold grants in the name of another task, with that task: see `Backend.call_work`."""
@@ -75,7 +75,7 @@ def leave_blocks(grants: Sequence[GrantState], entry: object) -> None:
 
 def open_block(backend: Backend, grant: GrantState) -> Block:
     """Open a block of `grant` for the running task, or for the thread whose `with` statement that task runs."""
-    open_for_thread = None if _thread.get() is None else _open_thread_block.get()
+    open_for_thread = None if _acting_for.get() is None else _open_thread_block.get()
     return backend.open_block(grant) if open_for_thread is None else open_for_thread(grant)
 
 
@@ -85,7 +85,7 @@ def find_blocks_of_task(context: Context | None) -> Sequence[GrantState]:
     Some of the blocks may have ended. A call for a thread has none, because the portal cancels it.
     """
     grants = _blocks.get() if context is None else context.get(_blocks, NO_BLOCKS)
-    if grants and (_thread.get() if context is None else context.get(_thread)) is not None:
+    if grants and (_acting_for.get() if context is None else context.get(_acting_for)) is not None:
         return NO_BLOCKS
     return grants
 
@@ -177,15 +177,15 @@ def build_write_refusal(grant: GrantState) -> LockLost:
 class outside_of_blocks:  # noqa: N801  (not a generator, because each release enters it)
     """Exempt the client's own work from the rule: its deletions, and the background tasks that it starts."""
 
-    __slots__ = ("_blocks_token", "_thread_token")
+    __slots__ = ("_acting_for_token", "_blocks_token")
 
     def __enter__(self) -> None:
         self._blocks_token = _blocks.set(NO_BLOCKS)
-        self._thread_token = _thread.set(None)
+        self._acting_for_token = _acting_for.set(None)
 
     def __exit__(self, *error: object) -> None:
         _blocks.reset(self._blocks_token)
-        _thread.reset(self._thread_token)
+        _acting_for.reset(self._acting_for_token)
 
 
 async def on_behalf_of(blocks: Nesting, work: Callable[[], Awaitable[T]]) -> T:
@@ -197,7 +197,7 @@ async def on_behalf_of(blocks: Nesting, work: Callable[[], Awaitable[T]]) -> T:
 
 def act_for_thread(thread: object, blocks: Nesting, open_thread_block: OpenBlock | None = None) -> None:
     """Let the current task make a call for a thread, which is inside `blocks`."""
-    _thread.set(thread)
+    _acting_for.set(thread)
     _blocks.set(blocks)
     if open_thread_block is not _open_thread_block.get():
         _open_thread_block.set(open_thread_block)
@@ -210,12 +210,12 @@ def act_inside_of(blocks: Nesting) -> None:
 
 def current_holder() -> object:
     """Return the identity of the current task, or of the thread or task for which it acts."""
-    holder = _thread.get() or current_task()
+    holder = _acting_for.get() or current_task()
     return task_holders.get(holder, holder)
 
 
 def is_acting_for_thread() -> bool:
-    return _thread.get() is not None
+    return _acting_for.get() is not None
 
 
 class Entered(Protocol):

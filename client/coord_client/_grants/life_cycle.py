@@ -75,7 +75,7 @@ Readings = set[weakref.ref["Reading"]]
 
 @dataclass(slots=True, weakref_slot=True, eq=False)
 class Reading:
-    """Stands for a conclusion from some life cycles or readings. A change of any of them makes it outdated."""
+    """Stands for an answer that `Nesting` keeps. A change of a life cycle or reading behind it makes it outdated."""
 
     is_outdated: bool = False
     dependents: Readings = field(default_factory=set)

@@ -37,7 +37,7 @@ class ThreadBlock(Block):
         self._overdue_timer: Timer | None = None
         open_blocks[grant] = self
 
-    def cancel_once(self) -> None:
+    def cancel_for_stop(self) -> None:
         self._cancel_calls(self._grant)
 
     def cancel(self) -> None:

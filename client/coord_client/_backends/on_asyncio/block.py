@@ -72,7 +72,7 @@ class AsyncioBlock(Block):
 
     # A graceful shutdown.
 
-    def cancel_once(self) -> None:
+    def cancel_for_stop(self) -> None:
         """Cancel the task once. Later calls do nothing."""
         if self.stage is Stage.RUNNING:
             self.stage = Stage.STOPPED
@@ -85,7 +85,7 @@ class AsyncioBlock(Block):
 
     @contextmanager
     def postponing_stop(self) -> Iterator[None]:
-        """Hold back the cancellation of `cancel_once` during a short wait. A loss is not held back."""
+        """Hold back the cancellation of `cancel_for_stop` during a short wait. A loss is not held back."""
         self._postponements += 1
         try:
             yield

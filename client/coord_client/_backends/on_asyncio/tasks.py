@@ -1,4 +1,4 @@
-"""asyncio's own cancellation, which no cancel scope shows and no shield stops. On trio, these functions do nothing."""
+"""asyncio's own cancellation, which no cancel scope shows and no shield stops. Code on trio may call these too."""
 
 import asyncio
 from collections.abc import Callable

@@ -54,7 +54,7 @@ class Held(Grant):
         leave_local_queue: Callable[[], object] = lambda: None,
         on_released: Callable[[Any], object] = lambda held: None,
     ) -> None:
-        """Begin the grant that `contender` has won. The caller must end it with `_release_and_wait`.
+        """Begin the grant that `contender` has won. The caller must pass it to `hold`, or release it.
 
         `leave_local_queue` is called once, when the lock is freed. `on_released` is called with this object when the
         holder releases the lock or leaves its block. A lost lock may have been freed long before that.
@@ -95,7 +95,7 @@ class Held(Grant):
         self._max_hold: float | None = None
         self._has_auto_free = False
         self._is_released = False
-        self._is_freed = False
+        self._has_begun_freeing = False
         """Whether the lock is freed, or waits only for leftovers. A lost lock is freed after its work's cleanup."""
 
         session.grants.add_holder(contender.lock_path, self._holder, self.znode, state)
@@ -139,8 +139,8 @@ class Held(Grant):
     #   freed      The grant has left the local queue, and its znode is being deleted.
     #   released   The holder has left its block or called `release`.
     #
-    # A loss only ends the grant. If the session survives, other clients keep waiting until the lock is freed: by the
-    # holder's release, or earlier by `_free_after_loss`.
+    # A loss only ends the grant. If the session and the znode survive, other clients keep waiting until the lock is
+    # freed: by the holder's release, or earlier by `_free_after_loss`.
 
     def _on_znode_changed(self, event: WatchEvent) -> None:
         if event.type is EventType.DELETED:
@@ -182,7 +182,7 @@ class Held(Grant):
         else:
             await anyio.sleep_until(self._grant.compute_loss_cleanup_deadline())
 
-        if not self._is_freed:
+        if not self._has_begun_freeing:
             self._free_locally()
             log.warning("%r: freeing the lost lock, which its holder has not released: %s", self, self.lost)
             await self._delete_znode()
@@ -217,38 +217,38 @@ class Held(Grant):
 
     def _release_after_block(self) -> Callable[[], Awaitable[None]] | None:
         """Release the lock at the end of its block. Return a function that waits for the servers, or None."""
-        if self._is_freed or not must_linger(self._client, self._grant):
+        if self._has_begun_freeing or not must_linger(self._client, self._grant):
             return self._delete_znode if self._release_locally() else None
 
         async def free() -> None:
             self._leave_local_queue()
             await self._delete_znode()
 
-        self._record_release()
-        self._forget_holder()
+        self._record_holder_left()
+        self._begin_freeing()
         return free_after_leftovers(self._client, self._grant, lambda: self._contender.is_intact, free)
 
     def _release_locally(self) -> bool:
         """Record the holder's release, and free the lock in this client. Return False if it was already freed."""
-        self._record_release()
-        if self._is_freed:
+        self._record_holder_left()
+        if self._has_begun_freeing:
             return False
         self._free_locally()
         return True
 
-    def _record_release(self) -> None:
+    def _record_holder_left(self) -> None:
         if not self._is_released:
             self._is_released = True
             self._on_released(self)
 
     def _free_locally(self) -> None:
         """End the grant in this client, and admit the next caller of the lock object. This sends no request."""
-        self._forget_holder()
+        self._begin_freeing()
         self._client.session.grants.end_and_unregister(self._grant)
         self._leave_local_queue()
 
-    def _forget_holder(self) -> None:
-        self._is_freed = True
+    def _begin_freeing(self) -> None:
+        self._has_begun_freeing = True
         self._client.session.grants.remove_holder(self._contender.lock_path, self._holder, self.znode)
 
     def _delete_znode(self) -> Awaitable[None]:

@@ -227,7 +227,7 @@ class Lockable(Generic[H]):
         held = await self._acquire(self.timeout)
         held._block_owner = owner
         self._open_blocks.setdefault(owner, []).append(held)
-        await hold(held).__aenter__()
+        await hold(held).__aenter__()  # `__aexit__` finds this statement in `held`
         return held
 
     async def __aexit__(

@@ -33,15 +33,15 @@ def hold(*locks: Held) -> AbstractAsyncContextManager[None]:
 class _LockStatement:
     """A `GrantStatement`, followed by the release. Like that one, it is a plain class to save time."""
 
-    __slots__ = ("_grants", "_locks")
+    __slots__ = ("_inner", "_locks")
 
     def __init__(self, locks: tuple[Held, ...]) -> None:
         self._locks = locks
-        self._grants = GrantStatement(locks[0]._client.session.backend, [held._grant for held in locks])
+        self._inner = GrantStatement(locks[0]._client.session.backend, [held._grant for held in locks])
 
     async def __aenter__(self) -> None:
         try:
-            await self._grants.__aenter__()
+            await self._inner.__aenter__()
         except BaseException:
             locks, self._locks = self._locks, ()
             await _release_together(locks)
@@ -52,7 +52,7 @@ class _LockStatement:
         try:
             try:
                 # All blocks end before the first release, so that a loss during that round trip cancels nothing.
-                if not await self._grants.__aexit__(kind, error, trace) and error is not None:
+                if not await self._inner.__aexit__(kind, error, trace) and error is not None:
                     raise_unchanged(error)  # the release looks at `sys.exception()`, which a thread's error is not yet
 
                 # The blocks have swallowed the cancellation after a loss, so raise `LockLost` in its place.
