@@ -3,7 +3,6 @@
 All other packages use only what Linux and macOS have in every build of Python. A test checks their source against a
 list of such names. The docstring of each fallback says what is weaker.
 
-    activity      CPU time, I/O and states of another process
     clock         a clock that includes suspensions
     cores         CPU affinity and quotas
     descriptors   number and limit of open files

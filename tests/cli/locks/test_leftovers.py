@@ -1,4 +1,4 @@
-"""The processes that a script leaves running: jobs finish, idle helpers are stopped, and `elect` stops daemons."""
+"""The processes that a script leaves running: they end or fail the run, and `elect` stops daemons."""
 
 import gzip
 import os
@@ -14,7 +14,6 @@ from pathlib import Path
 
 import pytest
 
-from coord.cli.locks.leftovers import MAX_PAUSE
 from tests.cli.commands import TEST_TIMEOUT, Shell, numbers_in
 from tests.platform.processes import is_alive
 from tests.platform.without.sitecustomize import environment_without
@@ -25,9 +24,10 @@ needs_proc = pytest.mark.needs_linux("/proc")
 WITHOUT_PROC = environment_without(["proc", "c-functions"])
 
 PYTHON = f"{shlex.quote(sys.executable)} -ISc"
-LONG = MAX_PAUSE + 1  # seconds after which a process that counts as idle has been stopped
+COMMANDS = ["lock", "once --every 1h", "elect --once"]
 NOTE_PID = "echo $! >> pids"
 COMPUTING = f"{PYTHON} 'import time\nwhile time.process_time() < 60: pass' & {NOTE_PID}"
+HELPER = f"tail -f /dev/null & {NOTE_PID}"
 
 
 @dataclass
@@ -76,7 +76,7 @@ def start(coord_address, tmp_path):
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("command", ["lock", "once --every 1h", "elect --once"])
+@pytest.mark.parametrize("command", COMMANDS)
 def test_job_finishes_before_coord_exits(start, command):
     with start(command, "seq 10 > >(while read row; do echo $row; sleep 0.05; done > rows)") as script:
         assert script.wait() == 0
@@ -84,59 +84,63 @@ def test_job_finishes_before_coord_exits(start, command):
         assert "left running" not in script.read("log")
 
 
+def test_stalled_pipeline_finishes(start):
+    with start("lock", "{ seq 3; sleep 6; seq 3; } | gzip > rows.gz &") as script:
+        assert script.wait() == 0
+        assert len(gzip.decompress((script.directory / "rows.gz").read_bytes()).split()) == 6
+
+
+@pytest.mark.needs("ps")
+@pytest.mark.parametrize("command", COMMANDS)
+@pytest.mark.parametrize("leftover", [COMPUTING, HELPER, f"(sleep 100; :) & {NOTE_PID}"], ids=["job", "idle", "shell"])
+def test_leftover_that_is_cut_off_is_named_and_fails_the_run(start, command, leftover):
+    with start(f"{command} --kill-after 0.5", f"sleep 100 & {NOTE_PID}; {leftover}") as script:
+        assert script.wait() == 124
+
+        sleep, job = script.pids
+        assert f"pid {job})" in script.read("log")
+        assert f"pid {sleep})" not in script.read("log")
+        assert "--stop-leftovers-after" in script.read("log")
+        assert "`wait`" in script.read("log")
+        assert not any(map(is_alive, script.pids))
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+def test_option_stops_a_helper_silently_after_a_job_that_outlasts_kill_after(start, command):
+    options = "--kill-after 0.5 --stop-leftovers-after 3"
+    with start(f"{command} {options}", f"{HELPER}; (sleep 1; touch done) &") as script:
+        assert script.wait() == 0
+        assert (script.directory / "done").exists()
+        assert "left running" not in script.read("log")
+        assert not is_alive(script.pids[0])
+
+
 @needs_proc
-@pytest.mark.parametrize(
-    "job",
-    [
-        pytest.param(f"{PYTHON} 'import time; end = time.time() + {LONG}\nwhile time.time() < end: pass'", id="CPU"),
-        pytest.param(f"for _ in $(seq {LONG + 1:.0f}); do echo row >> rows; sleep 1; done", id="slow writes"),
-        pytest.param(
-            f"seq {LONG * 5:.0f} | {PYTHON} 'import time\nfor _ in open(0): time.sleep(0.2)'", id="buffered input"
-        ),
-        pytest.param(f"echo row | (sleep {LONG}; cat > rows)", id="unread input"),
-        pytest.param("for _ in 1 2 3 4 5; do seq 10000 > rows; sleep 0.1; done; sleep 3", id="pause after work"),
-    ],
-)
-def test_long_job_finishes_and_keeps_its_helper(start, job):
-    with start("lock", f"sleep 100 & {NOTE_PID}; ({job}; kill $(cat pids) && touch done) &") as script:
+@pytest.mark.parametrize("options", ["--kill-after 0", "--stop-leftovers-after 0"])
+def test_daemon_has_time_to_detach_without_a_wait(start, options):
+    with start(f"lock {options}", f"(sleep 0.05; exec setsid sleep 100) & {NOTE_PID}") as script:
+        assert script.wait() == 0
+        assert is_alive(script.pids[0])
+
+
+@needs_proc
+@pytest.mark.parametrize("kill_after", ["0", "1h"])
+def test_orphaned_sleep_neither_delays_nor_fails_the_run(start, kill_after):
+    with start(f"lock --kill-after {kill_after}", f"trap '' TERM; sleep 1000 & {NOTE_PID}") as script:
+        assert script.wait() == 0
+        assert script.read("log") == ""
+        assert not is_alive(script.pids[0])
+
+
+def test_orphaned_sleep_keeps_the_input_of_a_job_open(start):
+    with start("lock", "(exec sleep 3) | { read -t 1; test $? -gt 128 && touch done; } &") as script:
         assert script.wait() == 0
         assert (script.directory / "done").exists()
 
 
 @needs_proc
-@pytest.mark.parametrize("command", ["lock", "once --every 1h", "elect --once"])
-def test_job_that_is_cut_off_is_named_and_fails_the_run(start, command):
-    with start(f"{command} --kill-after 1", f"sleep 100 & {NOTE_PID}; {COMPUTING}") as script:
-        assert script.wait() == 124
-
-        helper, job = script.pids
-        assert f"pid {job})" in script.read("log")
-        assert f"pid {helper})" not in script.read("log")
-        assert not is_alive(helper)
-        assert not is_alive(job)
-
-
-@needs_proc
-@pytest.mark.parametrize(
-    "helper",
-    [
-        "sleep 100",
-        "tail -f shell | grep never",
-        "for _ in {1..100}; do touch heartbeat; sleep 1; done",
-        "for _ in {1..100}; do echo keepalive; sleep 4; done",
-        "sleep 100 < <(:)",
-        f"{PYTHON} 'import time\nfor _ in range(1000): time.sleep(0.1)'",
-    ],
-)
-def test_idle_helper_is_stopped_and_does_not_fail_the_run(start, helper):
-    with start("lock --kill-after 1h", f"{helper} & {NOTE_PID}; sleep 0.2") as script:
-        assert script.wait() == 0
-        assert not is_alive(script.pids[0])
-
-
-@needs_proc
-def test_compressor_finishes_after_the_helper_that_keeps_its_pipe_open(start):
-    with start("lock", f"exec > >(gzip > rows.gz); sleep 100 & {NOTE_PID}; echo row") as script:
+def test_compressor_finishes_after_the_sleep_that_keeps_its_pipe_open(start):
+    with start("lock --kill-after 3", f"exec > >(gzip > rows.gz); sleep 100 & {NOTE_PID}; echo row") as script:
         assert script.wait() == 0
         assert gzip.decompress((script.directory / "rows.gz").read_bytes()) == b"row\n"
 
@@ -148,7 +152,7 @@ def test_failed_script_keeps_its_code_and_does_not_wait_for_its_job(start):
 
 
 @needs_proc
-@pytest.mark.parametrize("command", ["lock", "elect --once"])
+@pytest.mark.parametrize("command", ["lock", "lock --stop-leftovers-after 1h", "elect --once"])
 @pytest.mark.parametrize(("number", "code"), [(signal.SIGTERM, 124), (signal.SIGINT, -signal.SIGINT)])
 def test_signal_cuts_the_job_off(start, command, number, code):
     with start(f"{command} --kill-after 1h", COMPUTING) as script:
@@ -157,6 +161,8 @@ def test_signal_cuts_the_job_off(start, command, number, code):
         script.process.send_signal(number)
 
         assert script.wait() == code
+        assert f"pid {script.pids[0]})" in script.read("log")
+        assert "--stop-leftovers-after" not in script.read("log")
         assert not is_alive(script.pids[0])
 
 
@@ -172,28 +178,20 @@ def test_signal_for_the_script_does_not_end_its_job(start):
 
 
 @pytest.mark.needs("ps")
-def test_idle_helper_does_not_fail_the_run_without_proc(start):
-    with start("lock --kill-after 1h", f"sleep 100 & {NOTE_PID}", **WITHOUT_PROC) as script:
+def test_orphaned_sleep_does_not_fail_the_run_without_proc(start):
+    with start("lock --kill-after 0.5", f"sleep 100 & {NOTE_PID}", **WITHOUT_PROC) as script:
         assert script.wait() == 0
         assert not is_alive(script.pids[0])
 
 
 @pytest.mark.needs("ps")
-def test_loop_finishes_without_proc(start):
-    job = f"for _ in $(seq {LONG * 2:.0f}); do sleep 0.5; done; touch done"
-    with start("lock", f"({job}) &", **WITHOUT_PROC) as script:
-        assert script.wait() == 0
-        assert (script.directory / "done").exists()
-
-
-@pytest.mark.needs("ps")
 def test_job_that_is_cut_off_is_named_without_proc(start):
-    with start("lock --kill-after 3", COMPUTING, **WITHOUT_PROC) as script:
+    with start("lock --kill-after 0.5", COMPUTING, **WITHOUT_PROC) as script:
         assert script.wait() == 124
         assert f"pid {script.pids[0]})" in script.read("log")
 
 
-def test_process_that_cannot_be_measured_counts_as_a_job(start, tmp_path):
+def test_process_that_cannot_be_named_fails_the_run(start, tmp_path):
     for program in ("bash", "sleep"):
         (tmp_path / program).symlink_to(shutil.which(program))
 
