@@ -6,7 +6,6 @@ only the remaining instructions of the interrupted functions tell the two apart.
 because a healthy service must not fail its shutdown.
 """
 
-import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from types import TracebackType
@@ -92,27 +91,30 @@ def _is_in_application(call: TracebackType) -> bool:
 def check_bytecode() -> None:
     """Once in a process, try `Clauses` on interrupted functions whose clauses are known."""
 
+    def interrupt() -> None:
+        raise SystemExit
+
     def clean_up() -> None:
         try:
             raise KeyError
         finally:
-            sys.exit()
+            interrupt()
 
     def pause() -> None:
         try:
             raise KeyError
         except KeyError:
-            sys.exit()
+            interrupt()
 
     def catch() -> None:
         try:  # noqa: SIM105
-            sys.exit()
+            interrupt()
         except OSError:
             pass
 
     def ignore() -> None:
         with suppress(OSError):
-            sys.exit()
+            interrupt()
 
     def read(function: Callable[[], None]) -> Clauses:
         try:

@@ -157,6 +157,17 @@ async def test_error_whose_cleanup_is_cut_off_is_logged_if_the_bytecode_is_unkno
     assert "the upload" in caplog.text
 
 
+@on_both_backends
+async def test_checks_call_no_function_that_a_test_commonly_replaces(monkeypatch, caplog):
+    calls = []
+    monkeypatch.setattr(sys, "exit", calls.append)
+
+    async with client_of(InlineServer()) as client, stop_on_signals(client):
+        pass
+
+    assert (calls, logged_facts(caplog)) == ([], [])
+
+
 NESTED = """
 import asyncio, contextlib, sys, nest_asyncio
 from coord_client import connect

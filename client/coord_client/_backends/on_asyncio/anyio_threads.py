@@ -55,8 +55,9 @@ class AnyioThreads:
         backend = vars(sys.modules["anyio._backends._asyncio"])
         if "_threadpool" in backend:  # since anyio 4.17, all loops share their threads
             return list(backend["_threadpool"].workers)
-        # Each exit of a block asks this, and `RunVar.get` takes five times as long.
-        return list(anyio.lowlevel._run_vars.get(self._loop, {}).get(backend["_threadpool_workers"], ()))
+        # Each exit of a block asks this, and `RunVar.get` takes five times as long. Its first call adds the loop.
+        variable, variables = backend["_threadpool_workers"], anyio.lowlevel._run_vars.get(self._loop)
+        return list(variable.get(()) if variables is None else variables.get(variable, ()))
 
     def _find_main_frames(self, workers: Iterable[Any]) -> None:
         self._main_frames = {}

@@ -8,9 +8,9 @@ on the program's own calls.
 import asyncio
 import sys
 import types
-from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
-from contextlib import closing, suppress
-from typing import Any, Final
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterator
+from contextlib import closing, contextmanager, suppress
+from typing import Final
 
 from coord_client._backends.on_asyncio import internals
 from coord_client._backends.on_asyncio.internals import Future
@@ -31,11 +31,14 @@ TASK_GROUPS: Final = PrivateFact("asyncio", "a lock may wait 30 s for a backgrou
 
 async def check_tasks_and_futures() -> None:
     """Check the facts that need no thread, unless this process has done so."""
-    if HOOKS.is_checked:
+    if WAITERS.is_checked:  # the last one
         return
     loop = asyncio.get_running_loop()
     with HOOKS.checking():
-        HOOKS.require(_are_tasks_created_through_the_loop(loop))
+        with _replacing(loop, "create_task") as result, closing(_do_nothing()) as coroutine:
+            HOOKS.require(asyncio.ensure_future(coroutine) is result)
+        with _replacing(loop, "run_in_executor"):
+            HOOKS.require(await asyncio.to_thread(int) is None)  # the result is ready, so no other task runs meanwhile
     with SHIELD.checking():
         step = loop.create_future()
         shield = asyncio.shield(asyncio.gather(step))
@@ -53,20 +56,24 @@ async def check_tasks_and_futures() -> None:
             WAITERS.require(await _is_waiter_found(loop, wait))
 
 
-def _are_tasks_created_through_the_loop(loop: Any) -> bool:
-    """Return whether asyncio calls a `create_task` that is stored on the loop object."""
-    stand_in = loop.create_future()
-    original = loop.create_task
-    was_wrapped = "create_task" in vars(loop)
-    loop.create_task = lambda *_, **__: stand_in
+async def _do_nothing() -> None:
+    pass
+
+
+@contextmanager
+def _replacing(loop: asyncio.AbstractEventLoop, method: str) -> Iterator[Future]:
+    """Let a method of the loop object start nothing, and return a finished future, which this yields."""
+    result = loop.create_future()
+    result.set_result(None)
+    attributes = vars(loop)
+    wrapper = attributes.get(method)
+    attributes[method] = lambda *_, **__: result
     try:
-        with closing(asyncio.sleep(0)) as coroutine:
-            return asyncio.ensure_future(coroutine) is stand_in
+        yield result
     finally:
-        if was_wrapped:
-            loop.create_task = original
-        else:
-            del loop.create_task
+        del attributes[method]
+        if wrapper is not None:
+            attributes[method] = wrapper
 
 
 async def _is_abandoned_step_found(loop: asyncio.AbstractEventLoop) -> bool:

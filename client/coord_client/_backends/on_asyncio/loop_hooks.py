@@ -7,12 +7,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
-from contextlib import suppress
 from contextvars import Context
 from typing import Any, Final
 
 from coord_client._backends.on_asyncio.anyio_threads import AnyioThreads
-from coord_client._backends.on_asyncio.checks import EXECUTOR_CALLS
+from coord_client._backends.on_asyncio.checks import EXECUTOR_CALLS, HOOKS
 from coord_client._backends.on_asyncio.internals import Future, Task, find_executor_call
 from coord_client._backends.on_asyncio.work import WorkIndex
 from coord_client._grants.context import find_blocks_of_task
@@ -26,7 +25,7 @@ def get_hooks(loop: Any) -> LoopHooks:
     hooks: LoopHooks | None = getattr(loop, "coord_hooks", None)
     if hooks is None:
         hooks = LoopHooks(loop)
-        with suppress(AttributeError):  # `checks` has logged that this loop takes no attributes
+        with HOOKS.checking():  # a loop that is written in C may take no attributes
             loop.create_task = hooks.create_task
             loop.run_in_executor = hooks.run_in_executor
             loop.coord_hooks = hooks
