@@ -33,13 +33,7 @@ from coord_client._operations.pages import ChildPages
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
 from coord_protocol.arguments import require_type, wrong_type
-from coord_protocol.errors import (
-    ApiError,
-    ClientClosed,
-    ClusterReset,
-    ConnectionLost,
-    NoNode,
-)
+from coord_protocol.errors import ApiError, ClientClosed, ClusterReset, ConnectionLost, NoNode
 from coord_protocol.extensions.consistency import CrdtRequest, CrdtResponse
 from coord_protocol.paths import join, parent_of, validate_path
 from coord_protocol.policies import DataType

@@ -39,7 +39,7 @@ class TrioBlock(Block):
         self._scope.cancel()
         if self._overdue_timer is None:
             overdue_at = self._grant.compute_loss_cleanup_deadline() + OVERDUE_AFTER
-            self._overdue_timer = self._grant.clock.call_at(overdue_at, partial(report_overdue, self._grant))
+            self._overdue_timer = self._grant.call_at(overdue_at, partial(report_overdue, self._grant))
 
     def close(self, error: BaseException | None) -> bool:
         if self._overdue_timer is not None:

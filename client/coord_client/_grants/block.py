@@ -65,9 +65,8 @@ class Block(ABC):
     def set_deadline(self, time: float) -> None:  # noqa: B027
         """Take note of the time at which the grant is lost, if the runtime can cancel by a deadline of its own."""
 
-    def is_cleaning_up(self) -> bool:
-        """Return whether tasks that `cancel_for_stop` has reached still run, although the block's code has ended."""
-        return False
+    async def wait_for_cleanup(self) -> None:  # noqa: B027
+        """Wait for the tasks that `cancel_for_stop` has reached, if they can outlive the block's code."""
 
     def on_watched(self) -> None:  # noqa: B027
         """Record that the calling task or thread has asked whether the grant is still held."""

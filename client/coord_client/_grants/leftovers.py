@@ -31,7 +31,7 @@ Sleep = Callable[[float], Awaitable[None]]
 async def poll(is_over: Callable[[], object], deadline: float = inf, sleep: Sleep = anyio.sleep) -> bool:
     """Wait until `is_over` returns a true value. Return False if `deadline` passes first.
 
-    Each wait for work polls, because no event tells that a task has handled a timeout, or that a thread has died.
+    The wait polls, because no event tells that a task has handled a timeout, or that a thread has died.
     """
     pauses = chain(_FIRST_PAUSES, repeat(_MAX_PAUSE))
     while not is_over():

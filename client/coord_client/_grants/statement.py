@@ -7,7 +7,6 @@ from coord_client._grants.backend import Backend
 from coord_client._grants.block import OVERDUE_AFTER, Block
 from coord_client._grants.context import enter_blocks, leave_blocks, open_block
 from coord_client._grants.grant import GrantState
-from coord_client._grants.leftovers import poll
 from coord_client._grants.messages import ScopeEnded, is_reported_by, report_interruption, report_overdue
 from coord_client._runtime.causes import raise_unchanged
 
@@ -72,7 +71,7 @@ async def _leave_block(grant: GrantState, block: Block, error: BaseException | N
                 grant.earlier_error = None
             report_interruption(error, [grant])
         if grant.life.is_cancelled_by_stop:  # the cleanup of the block's tasks needs a valid grant too
-            await poll(lambda: not block.is_cleaning_up())
+            await block.wait_for_cleanup()
     except BaseException as replacement:
         if _close_block(grant, block, replacement):
             return True

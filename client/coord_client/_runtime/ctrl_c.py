@@ -1,11 +1,11 @@
 """Keeps Ctrl-C on trio out of the client's async code.
 
 By default, trio raises `KeyboardInterrupt` in whichever task is running, between any two instructions. That would kill
-a task of the session, or skip the release of a lock. In a function that is marked as protected, trio instead delivers
-the exception to the main task at its next checkpoint. The innermost marked function on the stack decides.
+a task of the session, or skip the release of a lock. In a *protected* function, trio instead delivers the exception to
+the main task at its next checkpoint. The innermost function on the stack that has such a setting decides.
 
-All async functions of the client are marked, because any of them can begin a task or be called by the application. The
-marks cost nothing at run time. Plain functions have no mark: a loop around `check` may never reach a checkpoint.
+All async functions of the client are protected, because any of them can begin a task or be called by the application.
+That costs nothing at run time. Plain functions are not: a loop around `check` may never reach a checkpoint.
 """
 
 import inspect
@@ -24,9 +24,9 @@ R = TypeVar("R")
 
 
 def protect_from_ctrl_c() -> None:
-    """If trio runs the current event loop, mark the client's async functions as protected."""
+    """If trio runs the current event loop, protect the client's async functions."""
     if (trio := running_trio()) is not None:
-        _mark_functions(trio)
+        _protect_functions(trio)
 
 
 async def call_interruptibly(work: Callable[[A], Awaitable[R]], argument: A) -> R:
@@ -46,13 +46,13 @@ def pass_ctrl_c_to_main_task(error: BaseException) -> None:
 
 
 @cache
-def _mark_functions(trio: ModuleType) -> None:
+def _protect_functions(trio: ModuleType) -> None:
     # Not a decorator on each function: trio is optional, and may be imported after the client.
     for name, module in sys.modules.copy().items():
         if _is_own(name):
             for function in _find_functions(module, name):
                 for code in _find_async_code(function.__code__):
-                    trio.lowlevel.enable_ki_protection(SimpleNamespace(__code__=code))  # trio marks only the code
+                    trio.lowlevel.enable_ki_protection(SimpleNamespace(__code__=code))  # trio uses only the code
     trio.lowlevel.disable_ki_protection(call_interruptibly)
 
 

@@ -19,7 +19,7 @@ from coord_client._grants.life_cycle import CLEANUP_AFTER_STOP
 from coord_client._grants.nesting import Nesting
 from coord_client._grants.registry import Grants
 from coord_client._runtime.event_loop import Event
-from coord_client._shutdown.slow_stops import SlowStops, StartSoon
+from coord_client._shutdown.slow_stops import SlowStops
 
 RELEASE_TIME: Final = 2.0
 """Seconds after a cleanup for the release of its grant."""
@@ -72,10 +72,10 @@ class SignalBlock:
 class ClientShutdown:
     """Stops the grants and runners of one client; see the module's docstring."""
 
-    def __init__(self, backend: Backend, start_soon: StartSoon) -> None:
+    def __init__(self, backend: Backend) -> None:
         self.grants = Grants(backend, self.record_failure)
         self._held = self.grants.held
-        self.slow_stops = SlowStops(start_soon)
+        self.slow_stops = SlowStops()
         self.runners: dict[Stoppable, None] = {}
         """Runners whose loops have begun and not ended."""
         self.signal_block: SignalBlock | None = None

@@ -94,8 +94,10 @@ class AsyncioBlock(Block):
             if self.stage is Stage.STOPPED:
                 self._loop.call_soon(self._deliver_single_cancellation)
 
-    def is_cleaning_up(self) -> bool:
-        return self.stage is Stage.STOPPED and bool(self._find_survivors())
+    async def wait_for_cleanup(self) -> None:
+        # A cancellation that is not delivered yet would hit this wait, and replace the outcome of the finished block.
+        while self.stage is Stage.STOPPED and (tasks := self._find_survivors()):
+            await asyncio.wait(tasks, timeout=OVERDUE_AFTER)  # a task may only be handling its own timeout
 
     # The end of the grant.
 

@@ -30,14 +30,7 @@ from coord_client._session.options import SessionOptions, describe_cut
 from coord_client._session.request import ANSWER_OFFSET, Request, RequestState
 from coord_client._session.transport import OnAnswer, Transport
 from coord_client.renewal import Identities, Renewable, read_renewed
-from coord_protocol.errors import (
-    AuthFailed,
-    Code,
-    ConnectionLost,
-    CoordError,
-    MarshallingError,
-    error_for,
-)
+from coord_protocol.errors import AuthFailed, Code, ConnectionLost, CoordError, MarshallingError, error_for
 from coord_protocol.requests import SASL_SCHEMES, AuthPacket, GetSASLRequest, OpCode, SetSASLResponse, SyncRequest
 
 _REFUSED_CERTIFICATE: Final = (

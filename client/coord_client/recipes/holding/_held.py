@@ -173,7 +173,8 @@ class Held(Grant):
             grant.observers.remove(self._start_freeing_if_lost)
             session = self._client.session
             if grant.loss_reason is not None and not session.loop.is_inherited:
-                session.backend.call_in_task(partial(session.start_soon, self._free_after_loss))
+                start = partial(session.start_soon, self._free_after_loss)
+                grant.context.copy().run(session.backend.call_in_task, start)
 
     async def _free_after_loss(self) -> None:
         """Give the work time for its cleanup, and then free the lock."""

@@ -26,13 +26,7 @@ from coord_client._runtime.retry import RETRY_PAUSE, retry_forever
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client.recipes.replicated._keys import escape
 from coord_client.recipes.replicated._moment import HIDDEN, Moment, StoredRecord
-from coord_protocol.errors import (
-    ClusterReset,
-    HistoryCompacted,
-    NoAuth,
-    NoNode,
-    SessionExpired,
-)
+from coord_protocol.errors import ClusterReset, HistoryCompacted, NoAuth, NoNode, SessionExpired
 from coord_protocol.extensions.changes import ChangeRecord, ChangesPage
 from coord_protocol.extensions.children import HIDDEN_MZXID, ChildrenData, ReadChildrenRequest
 from coord_protocol.paths import join
