@@ -54,7 +54,9 @@ such a request with 250,000 members."""
 
 _PUBLIC_SCHEMES: Final = ("world", "ip", "sasl", "x509", "app")
 
-_COPIED: Final = ("path", "lock", "owner", "token", "ttl_ms", "name", "joining", "leaving", "new_members", "delay_ms")
+_COPIED: Final = (
+    "path", "lock", "owner", "token", "ttl_ms", "name", "joining", "leaving", "new_members", "delay_ms", "due_ms",
+)  # fmt: skip
 """Fields of requests that are recorded as they are, up to the length of a path."""
 
 _NAMES: Final = {int(op): "create" if op.name.startswith("CREATE") else op.name.lower() for op in OpCode}
