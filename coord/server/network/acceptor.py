@@ -1,4 +1,8 @@
-"""Accepts the connections of clients from the listening sockets, within the limits for connections and open files."""
+"""Accepts the connections of clients from the listening sockets, within the limits for connections and open files.
+
+The kernel's queue yields the oldest connection first. If a server served each of them, then after a pause it could stay
+busy for ever with handshakes whose clients have given up and have queued again. It therefore closes stale handshakes.
+"""
 
 import logging
 import math
@@ -9,7 +13,8 @@ from coord.core.frontend.inputs import ConnectionId
 from coord.core.replica.inputs import Input
 from coord.platform.clock import monotonic
 from coord.platform.descriptors import is_reserved_descriptor, max_file_descriptors
-from coord.platform.sockets import accept, limit_unsent, send_without_delay, user_of_peer
+from coord.platform.poll import is_readable
+from coord.platform.sockets import accept, limit_unsent, peek_arrival, send_without_delay, user_of_peer
 from coord.server.network.clients import ClientSockets
 from coord.server.network.operator_socket import PEER_ADDRESS, may_operate
 from coord.server.network.sockets import elapsed_as_bytes
@@ -18,6 +23,12 @@ log = logging.getLogger("coord.server")
 
 MAX_ACCEPTED = 64
 """Number of connections that are accepted at once. Thousands may arrive when another member stops, or in an attack."""
+
+MAX_STALE = 1024
+"""Number of stale handshakes that are closed at once. Closing is cheap, and must outpace the clients' new attempts."""
+
+MAX_QUEUE_WAIT = 1.0
+"""Seconds in the kernel's queue after which a handshake is stale, if further connections wait behind it."""
 
 MAX_KERNEL_UNSENT_BYTES = 256 * 1024
 """Unsent output that the kernel buffers for a client. By default the kernel buffers up to 4 MB for each client that
@@ -106,10 +117,12 @@ class _Listener:
         """Accept up to `MAX_ACCEPTED` connections. Return the cost of this work for the turn, in bytes."""
         begin = monotonic()
         self._on_accepting()
-        for _ in range(MAX_ACCEPTED):
+        accepted = stale = 0
+        while accepted < MAX_ACCEPTED and stale < MAX_STALE:
             try:
                 sock, address = accept(self.socket)
             except ConnectionAbortedError:
+                stale += 1
                 continue
             except (BlockingIOError, InterruptedError):
                 break
@@ -121,15 +134,28 @@ class _Listener:
                 break
 
             if sock.family == socket.AF_UNIX:
+                accepted += 1
                 self._accept_operator(sock)
-                continue
-            send_without_delay(sock)
-            limit_unsent(sock, MAX_KERNEL_UNSENT_BYTES)
-            self._acceptor.admit(sock, address, self._tls_setting)
+            elif self._is_stale_handshake(sock):
+                stale += 1
+                sock.close()
+            else:
+                accepted += 1
+                send_without_delay(sock)
+                limit_unsent(sock, MAX_KERNEL_UNSENT_BYTES)
+                self._acceptor.admit(sock, address, self._tls_setting)
         return elapsed_as_bytes(begin)
 
     def on_writable(self) -> int:
         raise AssertionError("a listener is never registered for writing")
+
+    def _is_stale_handshake(self, sock: socket.socket) -> bool:
+        """Return whether a new connection has sent a plain handshake, and its client has given up or soon will."""
+        arrival = None if self._tls_setting else peek_arrival(sock)
+        # A handshake begins with its length, whose first byte is 0. Four-letter words and TLS begin with other bytes.
+        if arrival is None or arrival.first_byte != b"\0":
+            return False
+        return arrival.is_closed or (arrival.waited > MAX_QUEUE_WAIT and is_readable(self.socket))
 
     def _accept_operator(self, sock: socket.socket) -> None:
         user = user_of_peer(sock)
