@@ -46,6 +46,7 @@ class Requirement:
 REQUIREMENTS: Final = {
     "actionlint": Requirement("micromamba install -c conda-forge actionlint", ("actionlint",)),
     "bash": Requirement("apt-get install bash coreutils grep", ("bash", "grep", "timeout")),  # runs the guides
+    "bindfs": Requirement("apt-get install bindfs mount", ("bindfs", "umount")),
     # The dependency group of that name in `pyproject.toml`: web frameworks, Celery, Jupyter, JPype.
     "ci group": Requirement(
         "uv sync --group ci", modules=("celery", "fastapi", "gevent", "jpype", "kubernetes_validate", "sqlalchemy")

@@ -5,6 +5,7 @@ import errno
 import logging
 import os
 import signal
+import stat
 import struct
 from contextlib import suppress
 from functools import cache
@@ -126,15 +127,30 @@ def check_writable(path: str | Path) -> None:
         raise OSError(code, os.strerror(code), str(path))
 
 
-def read_birth(path: str) -> int:
-    """Return a number that a directory entry keeps for its whole life, and that its copies lack. Raises `OSError`.
+def read_births(path: str) -> tuple[int, ...]:
+    """Return numbers that a directory entry keeps for its whole life, and that its copies lack. Raises `OSError`.
 
-    On Linux this is the time of its creation in ns, which no program can set. Without such times it is the file handle,
-    which also differs if a new file gets the inode number of a deleted file. The last resort is the inode number. The
-    ctime does not fit, because `chown`, `chmod` and `link` change it. The device number does not fit, because it can
-    change with each mount. A symbolic link is not followed.
+    The first number is the best. The others are the results of weaker methods, which an earlier reader may have used.
+
+    The best is the time of creation in ns, which no program can set. Without such times it is the file handle, which
+    also differs if a new file gets the inode number of a deleted file. The last resort is the inode number. The ctime
+    does not fit, because `chown`, `chmod` and `link` change it. The device number does not fit, because it can change
+    with each mount. A symbolic link is not followed.
+
+    FUSE's handles last only while the kernel caches the file, so FUSE uses the inode number. A copy that replaces the
+    deleted original often gets the same numbers, so a symbolic link adds its ctime there: it is safer to take a `chown`
+    of the link for a copy than to miss a copy.
     """
-    return _creation_time(path) or _file_handle(path) or os.lstat(path).st_ino
+    status = os.lstat(path)
+    inode = status.st_ino
+    handle = _file_handle(path) or inode
+    if created := _creation_time(path):
+        return created, handle, inode
+
+    is_link = stat.S_ISLNK(status.st_mode)
+    if is_on_fuse(Path(path).parent if is_link else Path(path)):
+        return inode + (status.st_ctime_ns if is_link else 0), handle, inode
+    return handle, handle, inode
 
 
 def _creation_time(path: str) -> int | None:
@@ -244,10 +260,15 @@ def has_writer(path: Path) -> bool:
     return False
 
 
+def is_on_fuse(place: Path) -> bool:
+    """Return whether the file system that contains `place` uses the FUSE protocol; False if that is unknown."""
+    return (find_file_system(place) or "").startswith(("fuse", "virtiofs"))
+
+
 def find_file_system(place: Path) -> str | None:
     """Return the type of the file system that contains `place`, such as "ext4"; None if it is unknown."""
     try:
-        mounts = Path("/proc/self/mounts").read_text().splitlines()
+        mounts = Path("/proc/self/mounts").read_bytes().splitlines()
     except OSError:
         return None
 
@@ -255,7 +276,7 @@ def find_file_system(place: Path) -> str | None:
     file_system = None
     max_depth = 0
     for mount in mounts:
-        _, point, kind, *_ = mount.split()
+        _, point, kind, *_ = map(os.fsdecode, mount.split(b" "))
         mount_point = Path(point.replace("\\040", " "))
         # The deepest mount point wins. Of several mounts at the same point, the last one is visible.
         if resolved.is_relative_to(mount_point) and len(mount_point.parts) >= max_depth:

@@ -215,14 +215,14 @@ def test_crash_at_any_step_leaves_a_directory_that_skips_ahead(survives: Survive
 
     for number in call_numbers():
         files = original.copy()
-        files.read_birth = lambda name: 2
+        files.read_births = lambda name: (2,)
         files.crash_at = number
         with suppress(PowerLost):
             start(files)
             break
 
         files = files.after_crash(survives)
-        files.read_birth = lambda name: 2
+        files.read_births = lambda name: (2,)
         start(files)
         with closing(Store.open(files, ME, SEGMENT_BYTES)) as store:
             assert store.stored.integrity is Integrity.INTACT

@@ -4,8 +4,8 @@ The file also shows whether the directory is a copy. A copy may be older than th
 an old log can elect a leader that lacks acknowledged writes (`coord.core.raft.recovery`). The other members notice an
 old directory only if they have seen a later start of the member, and the only member that has seen it may be down.
 
-Each version of the file is a new file that records its own birth (`Files.read_birth`). A change of metadata keeps that
-birth. These operations make the record wrong:
+Each version of the file is a new file that records its own birth (`Files.read_births`). A change of metadata keeps
+that birth. These operations make the record wrong:
 
     a copy, also over the original   The copy is a new file.
     old content in the present file  The content records an earlier file. Each start writes a new file, and so does each
@@ -92,18 +92,19 @@ def write_identity(files: Files, identity: Identity, *, is_unused: bool = False)
     # The content includes the file's own birth, so create the file first. A placeholder gives it the right size.
     sized = replace(identity, birth="" if is_unused else "0" * BIRTH_DIGITS)
     draft = begin_draft(files, IDENTITY_NAME, len(_encode(sized)))
-    final = sized if is_unused else replace(identity, birth=_digest_births(files, draft))
+    final = sized if is_unused else replace(identity, birth=_digest_births(files, draft)[0])
     finish_draft(files, draft, IDENTITY_NAME, _encode(final))
 
 
 def is_copy(files: Files, identity: Identity) -> bool:
     """Return whether the directory is a copy of the directory in which a server wrote `identity`."""
-    return bool(identity.birth) and identity.birth != _digest_births(files, IDENTITY_NAME)
+    return bool(identity.birth) and identity.birth not in _digest_births(files, IDENTITY_NAME)
 
 
-def _digest_births(files: Files, name: str) -> str:
-    births = files.read_birth(name), files.read_birth(SNAPSHOTS_NAME)
-    return sha256(repr(births).encode()).hexdigest()[:BIRTH_DIGITS]
+def _digest_births(files: Files, name: str) -> list[str]:
+    """Return a digest for each method, the best first. A record matches only the method with which it was written."""
+    pairs = zip(files.read_births(name), files.read_births(SNAPSHOTS_NAME), strict=False)
+    return [sha256(repr(births).encode()).hexdigest()[:BIRTH_DIGITS] for births in pairs]
 
 
 def _encode(identity: Identity) -> bytes:
