@@ -109,9 +109,22 @@ def reserve(file: int, size: int, *, start: int = 0) -> None:
 def available_bytes(directory: str) -> int:
     """Return the space that the file system has for new files; 0 if it has no free inode. Raises `OSError`."""
     disk = os.statvfs(directory)
-    if disk.f_files and not disk.f_ffree:  # without a limit, the number of inodes is reported as 0
-        return 0
-    return disk.f_bavail * disk.f_frsize
+    return 0 if lacks_inodes(directory) else disk.f_bavail * disk.f_frsize
+
+
+def lacks_inodes(directory: str | Path) -> bool:
+    """Return whether the file system of `directory`, which need not exist yet, has no free inode; False if unknown."""
+    for place in (directory, *Path(directory).parents):
+        with suppress(OSError):
+            disk = os.statvfs(place)
+            return disk.f_files > 0 and disk.f_ffree == 0  # without a limit, the number of inodes is reported as 0
+    return False
+
+
+def describe_error(error: OSError, directory: str | Path) -> str:
+    """Return the text of an error in `directory`. Unlike the system's text, it names a lack of inodes."""
+    text = error.strerror or str(error)
+    return f"{text} (no free inode)" if IS_UNIX and error.errno == errno.ENOSPC and lacks_inodes(directory) else text
 
 
 def allocated_bytes(path: str) -> int:

@@ -4,6 +4,7 @@ Commands that write files explain a full disk, and succeed when they are repeate
 """
 
 import os
+import re
 import subprocess
 from collections.abc import Iterator
 from contextlib import suppress
@@ -13,10 +14,13 @@ import pytest
 import trio
 from click.testing import CliRunner
 
+from coord.admin import Admin
 from coord.cli import main
+from coord.cli.servers.doctor.machine import check_data
 from coord.core.raft.types import MemberId
 from coord.server.storage.errors import UnfinishedImport
 from coord.server.storage.files import RealFiles
+from coord.server.storage.reserve import PART_NAMES
 from coord.server.storage.store import Store
 from coord.testing.local.cluster import running
 from coord_client import Client, connect
@@ -189,6 +193,57 @@ async def test_server_explains_a_full_disk_at_its_start_and_continues_with_room(
         await server.until_printed(f"{data}: No space left on device")
         resize(small_disk, "size=220m")
         await server.until_printed("serves clients")
+
+
+def use_up_inodes(disk: Path) -> None:
+    resize(disk, "nr_inodes=100")
+    with suppress(OSError):
+        for number in range(100):
+            (disk / f"other-{number}").touch()
+
+
+@pytest.mark.ci
+async def test_server_and_doctor_name_a_lack_of_inodes(small_disk: Path) -> None:
+    data = small_disk / "data"
+    serve = ("serve", "--data", str(data), "--client", "127.0.0.1:0")
+
+    async with coord(*serve, directory=small_disk) as server:
+        await server.until_printed("serves clients")
+        use_up_inodes(small_disk)
+        await server.until_printed(f"{data} has no free inode")
+
+    use_up_inodes(small_disk)  # the stop has freed some
+    assert any("no free inode" in finding.message for finding in check_data(data))
+
+    async with coord("serve", "--data", str(small_disk / "new"), *serve[3:], directory=small_disk) as server:
+        assert await server.wait() == 1
+    assert any("no free inode" in line for line in server.printed)
+
+
+@pytest.mark.ci
+async def test_restart_blames_no_damage_for_history_that_a_full_disk_has_refused(small_disk: Path) -> None:
+    serve = ("serve", "--data", str(small_disk / "data"), "--client", "127.0.0.1:0")
+
+    async with coord(*serve, directory=small_disk) as server:
+        await server.until_printed("serves clients")
+        (address,) = re.findall(r"serves clients.*?(127\.0\.0\.1:\d+)", "\n".join(server.printed))
+        async with connect(address) as client:
+            await client.create("/old", b"")
+            await Admin(client).snapshot()
+            await client.set("/old", os.urandom(400_000))
+            await client.delete("/old")
+            await trio.to_thread.run_sync(wait_until, (small_disk / "data" / PART_NAMES[-1]).exists)
+            with suppress(OSError), (small_disk / "other").open("wb", buffering=0) as file:
+                for _ in range(300):
+                    file.write(bytes(1 << 20))
+            os.truncate(other := small_disk / "other", other.stat().st_size - 100_000)
+            await Admin(client).snapshot()  # it fits into that space, and the history does not
+        await server.interrupt()
+
+    async with coord(*serve, directory=small_disk) as server:
+        await server.until_printed("became leader")
+        assert any("files of the history" in line for line in server.printed)
+        assert not any("damaged" in line for line in server.printed)
 
 
 @pytest.mark.parametrize("command", ["demo", "demo tour --quick"])

@@ -23,6 +23,7 @@ from coord.core.state.history.files import (
     merge_without_large_parts,
     name_of,
 )
+from coord.platform.files import describe_error
 from coord.server.storage.files import Files
 from coord.server.storage.snapshot_format import PIECE_HEAD, STATE, encode_piece, piece_head, read_intact_piece
 
@@ -55,6 +56,9 @@ class HistoryFiles:
         """The files that were kept, the newest first."""
         self.lost = 0
         """Number of files before the snapshot that were removed, because they or later files were unusable."""
+        self.is_damaged = False
+        """Whether damage or a hole explains `lost`. If not, the files were intact, but ended before the snapshot: a
+        snapshot does not wait for a disk that refuses them."""
 
         with suppress(OSError):  # the first write reports the error
             self._keep_contiguous_files(snapshot_index, cluster)
@@ -65,13 +69,15 @@ class HistoryFiles:
         names = [name for name in self._files.names() if name.endswith(SUFFIX)]
         for name in reversed(names):
             head = self._read_head(name)
-            if head is not None and head.name == name and head.cluster in (0, cluster) and head.precedes(position):
+            is_intact = head is not None and head.name == name and head.cluster in (0, cluster)
+            if head is not None and is_intact and head.precedes(position):
                 self.heads.append(head)
                 position = head.start
                 continue
 
             if name < name_of(position):  # older than the files that are kept, so its changes are gone
                 self.lost += 1
+                self.is_damaged |= not is_intact or bool(self.heads)
             with suppress(OSError):
                 self._files.remove(name)
         self._files.sync_directory()
@@ -113,7 +119,7 @@ class HistoryFiles:
         except ValueError as error:
             errors.append(f"a file in {self._path} is damaged: {error}")
         except OSError as error:
-            errors.append(f"cannot write to {self._path}: {error.strerror}")
+            errors.append(f"cannot write to {self._path}: {describe_error(error, self._path)}")
             self.close()  # the next write creates the directory again, if an operator has removed it
 
         with suppress(OSError):

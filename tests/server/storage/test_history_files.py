@@ -1,5 +1,7 @@
 """Files of the history on a disk with faults. `tests/core/state/history` tests their content."""
 
+import pytest
+
 from coord.core.replica.disk_requests import HistoryFile, ReadHistory, WriteHistory
 from coord.server.storage.history_files import HistoryFiles
 from coord_protocol.requests import OpCode
@@ -45,6 +47,26 @@ def test_disk_confirms_a_thinned_file_only_when_it_is_durable() -> None:
 
     assert thinned != head
     assert HistoryFiles(files.after_crash(nothing), head.end.zxid, head.cluster).heads == [thinned]
+
+
+@pytest.mark.parametrize(
+    ("position", "is_emptied", "is_damaged"), [(2, False, False), (2, True, True), (1, False, True), (1, True, True)]
+)
+def test_start_tells_damage_from_files_that_end_early(position: int, is_emptied: bool, is_damaged: bool) -> None:
+    world = small_world()
+    for path in "/a", "/b", "/c":
+        User(world).create(path)
+        end_file(world)
+    heads = world.leader.machine.history.files
+    assert len(heads) == 3
+    files_of(world).remove(heads[position].name)
+    if is_emptied:
+        files_of(world).create(heads[position].name, 100)
+
+    history = HistoryFiles(world.disks[FIRST].directory, heads[-1].end.zxid, cluster_of(world))
+
+    assert history.lost
+    assert history.is_damaged is is_damaged
 
 
 def test_start_removes_a_thinned_file_that_was_not_renamed_yet() -> None:

@@ -11,7 +11,7 @@ from typing import Final
 from coord.cli.servers.doctor.findings import Finding, bad, ok, unknown, warn
 from coord.platform.cores import usable_cores
 from coord.platform.descriptors import max_file_descriptors
-from coord.platform.files import find_file_system, reserve, sync_data
+from coord.platform.files import find_file_system, lacks_inodes, reserve, sync_data
 
 # Each client connection takes one descriptor, so the usual limit of 1024 is reached early.
 FEW_DESCRIPTORS: Final = 4096
@@ -106,6 +106,9 @@ def _check_space(directory: Path) -> Finding:
     total_bytes = max(space.f_blocks * space.f_frsize, 1)
 
     message = f"{free_bytes / GIB:,.1f} GiB free of {total_bytes / GIB:,.1f}"
+    if lacks_inodes(directory):
+        remedy = "a lack of inodes stops writes: delete files of other programs, or move `data`"
+        return bad("disk space", f"no free inode; {message}", remedy)
     remedy = "a full disk stops writes: free some space, or move `data`"
     if free_bytes < LOW_SPACE:
         return bad("disk space", message, remedy)

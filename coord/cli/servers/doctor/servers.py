@@ -460,7 +460,8 @@ def _check_open_files(probe: Probe) -> Iterator[Finding]:
 def _check_disk(check: str, status: ServerStatus) -> Finding:
     if status.is_disk_full:
         message = f"the disk of member {status.member} is full; writes that need space fail unless a majority has room"
-        return bad(check, message, "delete znodes, delete other files than the server's, or enlarge the volume")
+        remedy = "delete znodes, delete other files than the server's, or enlarge the volume; check the inodes too"
+        return bad(check, message, remedy)
     if status.hung_disk_s:
         message = (
             f"member {status.member} has synced nothing for {status.hung_disk_s:.0f} s, and so is not part of a quorum"
