@@ -278,21 +278,19 @@ def is_on_fuse(place: Path) -> bool:
     return (find_file_system(place) or "").startswith(("fuse", "virtiofs"))
 
 
+def list_mounts() -> list[tuple[Path, str]]:
+    """Return each mount point with the type of its file system, in the order of mounting; [] if they are unknown."""
+    try:
+        lines = Path("/proc/self/mounts").read_bytes().splitlines()
+    except OSError:
+        return []
+    fields = (os.fsdecode(line).split(" ") for line in lines)
+    return [(Path(point.replace("\\040", " ")), kind) for _, point, kind, *_ in fields]
+
+
 def find_file_system(place: Path) -> str | None:
     """Return the type of the file system that contains `place`, such as "ext4"; None if it is unknown."""
-    try:
-        mounts = Path("/proc/self/mounts").read_bytes().splitlines()
-    except OSError:
-        return None
-
     resolved = place.resolve()
-    file_system = None
-    max_depth = 0
-    for mount in mounts:
-        _, point, kind, *_ = map(os.fsdecode, mount.split(b" "))
-        mount_point = Path(point.replace("\\040", " "))
-        # The deepest mount point wins. Of several mounts at the same point, the last one is visible.
-        if resolved.is_relative_to(mount_point) and len(mount_point.parts) >= max_depth:
-            file_system = kind
-            max_depth = len(mount_point.parts)
-    return file_system
+    # The deepest mount point wins. Of several mounts at the same point, the last one is visible.
+    around = [mount for mount in reversed(list_mounts()) if resolved.is_relative_to(mount[0])]
+    return max(around, key=lambda mount: len(mount[0].parts))[1] if around else None

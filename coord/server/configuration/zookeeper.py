@@ -8,11 +8,11 @@ import os
 import re
 import shlex
 from collections.abc import Mapping
-from contextlib import suppress
 from glob import glob
 from pathlib import Path
 from typing import Final
 
+from coord.platform.files import list_mounts
 from coord.server.configuration.settings import ConfigError, Settings
 from coord.server.storage.identity import IDENTITY_NAME
 
@@ -96,19 +96,13 @@ def refuse_zookeeper_data(settings: Settings) -> None:
         )
 
     # A relative path is the default. An operator who names the directory in full has chosen it.
-    if data == _IMAGE_DATA and not settings.data.is_absolute() and (volume := _find_other_volume()):
+    volumes = [point for point, _ in list_mounts() if _OTHER_VOLUME.fullmatch(str(point))]
+    if volumes and data == _IMAGE_DATA and not settings.data.is_absolute():
         raise ConfigError(
-            f"a volume is mounted at {volume}, but this server would start empty in {data}: mount the volume at"
+            f"a volume is mounted at {volumes[0]}, but this server would start empty in {data}: mount the volume at"
             f" {data.parent} instead; {GUIDE} has the steps for ZooKeeper's data."
             f" To start empty beside that volume, give --data {data}"
         )
-
-
-def _find_other_volume() -> str | None:
-    """Return a mount point that `_OTHER_VOLUME` matches. `os.path.ismount` would miss some bind mounts."""
-    with suppress(OSError), open("/proc/self/mounts", errors="replace", newline="\n") as mounts:
-        return next(filter(_OTHER_VOLUME.fullmatch, (line.split(" ")[1] for line in mounts)), None)
-    return None
 
 
 def _build_migration_command(settings: Settings, directories: list[Path]) -> str:
