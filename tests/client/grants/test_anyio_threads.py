@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+import time
 from contextlib import suppress
 from importlib.metadata import version
 
@@ -47,4 +48,28 @@ def test_lock_is_taken_until_the_thread_ends_whether_or_not_the_limit_ends_the_b
                 await holder
 
     has_expired, may_end = asyncio.Event(), threading.Event()
+    asyncio.run(main())
+
+
+@pytest.mark.e2e
+def test_lock_is_taken_until_the_end_of_a_call_that_is_abandoned_before_its_thread_has_begun_it(coord_address):
+    def step():
+        running.append(True)
+        time.sleep(0.05)
+        running.pop()
+
+    async def main():
+        async with connect(coord_address) as client:
+            for iterations in range(8):
+                async with client.lock("/lock"):
+                    call = asyncio.create_task(anyio.to_thread.run_sync(step, abandon_on_cancel=True))
+                    for _ in range(iterations):
+                        await asyncio.sleep(0)
+                    call.cancel()
+                    await asyncio.wait([call])
+                async with client.lock("/lock"):
+                    await asyncio.sleep(0.01)
+                    assert not running
+
+    running = []
     asyncio.run(main())

@@ -33,22 +33,28 @@ class AnyioThreads:
             if not workers:
                 return []
             ANYIO_THREADS.require("item" in type(workers[0]).run.__code__.co_varnames)
-            busy = [worker for worker in workers if worker.queue.unfinished_tasks]
+            # A call moves from the queue into the thread's variable, so read the queue first.
+            busy = {worker: list(worker.queue.queue.copy()) for worker in workers if worker.queue.unfinished_tasks}
         except (KeyError, AttributeError, TypeError):
             # A program that has made no call in these threads lacks nothing.
             ANYIO_THREADS.require(not any(type(each).__module__.startswith("anyio.") for each in threading.enumerate()))
             return []
-        if not self._main_frames.keys() >= set(busy):
+        if not self._main_frames.keys() >= busy.keys():
             self._find_main_frames(workers)
 
-        functions = []
-        for frame in filter(None, map(self._main_frames.get, busy)):
-            match frame.f_locals.get("item"):
-                case (Context() as context, function, _, future, _) if asyncio.isfuture(future):
-                    if is_wanted(context) and (future.cancelled() or not (future.done() or find_waiters(future))):
-                        functions.append(function)
-                case item:
-                    ANYIO_THREADS.require(item is None)  # the thread is between two calls
+        functions: list[object] = []
+        for worker, calls in busy.items():
+            if worker in self._main_frames and (running := self._main_frames[worker].f_locals.get("item")) is not None:
+                calls.append(running)
+            if not calls and not ANYIO_THREADS.is_broken and worker.queue.unfinished_tasks and worker.is_alive():
+                functions.append(worker.run)  # a call is on its way, so only the next search can tell whose it is
+            for call in filter(None, calls):
+                match call:
+                    case (Context() as context, function, _, future, _) if asyncio.isfuture(future):
+                        if is_wanted(context) and (future.cancelled() or not (future.done() or find_waiters(future))):
+                            functions.append(function)
+                    case _:
+                        ANYIO_THREADS.require(False)
         return functions
 
     def _list_workers(self) -> list[Any]:
