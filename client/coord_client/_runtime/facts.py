@@ -25,12 +25,9 @@ class PrivateFact:
         """Log an error if `condition` is false, but only once."""
         if not condition and not self.is_broken:
             self.is_broken = True
+            problem = f"{self.library} works in an unknown way: {self.consequence}"
             log.error(
-                "a protection is missing, because %s works in an unknown way: %s; upgrade coord-client, or use an "
-                "earlier release of %s",
-                self.library,
-                self.consequence,
-                self.library,
+                f"a protection is missing, because {problem}; upgrade coord-client, or go back to a tested release"
             )
 
     @contextmanager

@@ -46,7 +46,7 @@ def move(monkeypatch, module, name):
 
 
 def bypass_the_loop_object(monkeypatch):
-    monkeypatch.setattr(asyncio, "ensure_future", lambda coroutine: asyncio.get_running_loop().create_future())
+    monkeypatch.setattr(asyncio, "to_thread", lambda function: asyncio.sleep(0, function()))
 
 
 def hide_the_generator_of_a_step(monkeypatch):
@@ -166,6 +166,37 @@ async def test_checks_call_no_function_that_a_test_commonly_replaces(monkeypatch
         pass
 
     assert (calls, logged_facts(caplog)) == ([], [])
+
+
+@pytest.mark.parametrize("iterations", range(12))
+@on_asyncio
+async def test_checks_pass_a_cancellation_on_and_log_nothing(iterations, caplog):
+    task = asyncio.create_task(checks.check_tasks_and_futures())
+    for _ in range(iterations):
+        await asyncio.sleep(0)
+
+    was_running = task.cancel()
+    await asyncio.wait([task])
+
+    assert (task.cancelled(), caplog.messages) == (was_running, [])
+
+
+@on_asyncio
+async def test_checks_leave_no_coroutine_of_a_tracing_library_unawaited(monkeypatch, caplog):
+    async def trace(coroutine):
+        return await coroutine
+
+    def ensure_future(given):
+        if asyncio.iscoroutine(given):
+            wrappers.append(given := trace(given))
+        return untraced(given)
+
+    wrappers, untraced = [], asyncio.ensure_future
+    monkeypatch.setattr(asyncio, "ensure_future", ensure_future)
+
+    await checks.check_tasks_and_futures()
+
+    assert ([wrapper.cr_frame for wrapper in wrappers], caplog.messages) == ([None], [])
 
 
 NESTED = """

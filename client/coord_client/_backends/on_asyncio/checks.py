@@ -16,17 +16,18 @@ from coord_client._backends.on_asyncio import internals
 from coord_client._backends.on_asyncio.internals import Future
 from coord_client._runtime.facts import PrivateFact
 
+_LOOP: Final = "asyncio or the event loop"
 _OVERLAP: Final = "the next holder of a lock may begin beside {}"
 _NOT_CANCELLED: Final = "a lost lock may not cancel a block that {}"
 
-HOOKS: Final = PrivateFact("asyncio", _OVERLAP.format("any task or thread that the previous block has left running"))
-GATHER: Final = PrivateFact("asyncio", _OVERLAP.format("the rest of a failed gather"))
-SHIELD: Final = PrivateFact("asyncio", _OVERLAP.format("a step in asyncio.shield"))
-EXECUTOR_CALLS: Final = PrivateFact("asyncio", _OVERLAP.format("a cancelled call of to_thread or run_in_executor"))
+HOOKS: Final = PrivateFact(_LOOP, _OVERLAP.format("any task or thread that the previous block has left running"))
+GATHER: Final = PrivateFact(_LOOP, _OVERLAP.format("the rest of a failed gather"))
+SHIELD: Final = PrivateFact(_LOOP, _OVERLAP.format("a step in asyncio.shield"))
+EXECUTOR_CALLS: Final = PrivateFact(_LOOP, _OVERLAP.format("a cancelled call of to_thread or run_in_executor"))
 ANYIO_THREADS: Final = PrivateFact("anyio", _OVERLAP.format("a cancelled call of anyio.to_thread"))
-WAITERS: Final = PrivateFact("asyncio", _NOT_CANCELLED.format("a helper task has entered, as under wait_for"))
+WAITERS: Final = PrivateFact(_LOOP, _NOT_CANCELLED.format("a helper task has entered, as under wait_for"))
 GENERATORS: Final = PrivateFact("Python", _NOT_CANCELLED.format("is in an async generator"))
-TASK_GROUPS: Final = PrivateFact("asyncio", "a lock may wait 30 s for a background task whose TaskGroup has failed")
+TASK_GROUPS: Final = PrivateFact(_LOOP, "a lock may wait 30 s for a background task whose TaskGroup has failed")
 
 
 async def check_tasks_and_futures() -> None:
@@ -50,9 +51,14 @@ async def check_tasks_and_futures() -> None:
         has_state = sys.version_info >= (3, 13) or vars(asyncio.TaskGroup()).keys() >= set(internals.TASK_GROUP_STATE)
         TASK_GROUPS.require(has_state)
     with GATHER.checking():
-        GATHER.require(await _is_abandoned_step_found(loop))
+        step = loop.create_future()
+        gathering = asyncio.gather(step)
+        GATHER.require(not internals.is_abandoned_by_gather(step))
+        gathering.set_result((None,))  # ends it before its step, as the error of another step would
+        GATHER.require(internals.is_abandoned_by_gather(step))
     with WAITERS.checking():
-        for wait in _WAITS:
+        # Not `wait_for`, which can swallow a cancellation on Python 3.11, and is a plain `await` later.
+        for wait in asyncio.ensure_future, asyncio.gather, asyncio.shield, lambda future: asyncio.wait([future]):
             WAITERS.require(await _is_waiter_found(loop, wait))
 
 
@@ -67,31 +73,19 @@ def _replacing(loop: asyncio.AbstractEventLoop, method: str) -> Iterator[Future]
     result.set_result(None)
     attributes = vars(loop)
     wrapper = attributes.get(method)
-    attributes[method] = lambda *_, **__: result
+
+    def stand_in(first: object, *_: object, **__: object) -> Future:
+        if asyncio.iscoroutine(first):  # a tracing library may have wrapped the caller's coroutine in its own
+            first.close()
+        return result
+
+    attributes[method] = stand_in
     try:
         yield result
     finally:
         del attributes[method]
         if wrapper is not None:
             attributes[method] = wrapper
-
-
-async def _is_abandoned_step_found(loop: asyncio.AbstractEventLoop) -> bool:
-    step, failing = loop.create_future(), loop.create_future()
-    gathering = asyncio.gather(step, failing)
-    was_abandoned = internals.is_abandoned_by_gather(step)
-    failing.set_exception(RuntimeError())
-    await asyncio.wait([gathering])
-    return gathering.exception() is not None and internals.is_abandoned_by_gather(step) and not was_abandoned
-
-
-_WAITS: Final[list[Callable[[Future], Awaitable[object]]]] = [
-    lambda future: future,
-    lambda future: asyncio.wait_for(future, 60),
-    lambda future: asyncio.wait([future]),
-    asyncio.gather,
-    asyncio.shield,
-]
 
 
 async def _is_waiter_found(loop: asyncio.AbstractEventLoop, wait: Callable[[Future], Awaitable[object]]) -> bool:
