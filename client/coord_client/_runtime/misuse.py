@@ -8,13 +8,14 @@ import warnings
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from types import TracebackType
-from typing import Generic, NoReturn, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Generic, NoReturn, ParamSpec, TypeVar
 
 from coord_client._runtime.event_loop import OwnLoop
 from coord_client._runtime.forks import leave_inherited
 
 P = ParamSpec("P")
 T = TypeVar("T")
+T_co = TypeVar("T_co", covariant=True)
 C = TypeVar("C", bound=type)
 
 _factory_calls: dict[type, str] = {}
@@ -23,7 +24,7 @@ _factory_calls: dict[type, str] = {}
 
 def record_use(target: object) -> None:
     """Suppress the warning that a scope was never entered. Call this if its user gets an exception instead."""
-    if isinstance(target, _Scope):
+    if isinstance(target, CheckedScope):
         target._entry.is_used = True
 
 
@@ -94,7 +95,7 @@ def refuse_construction(kind: type) -> NoReturn:
 
 def checked_scope(name: str, manager: AbstractAsyncContextManager[T]) -> AbstractAsyncContextManager[T]:
     """Return a context manager that reports each use other than one `async with`. `name`: the public function."""
-    return _Scope(manager, f"`{name}(…)`")
+    return CheckedScope(manager, f"`{name}(…)`")
 
 
 def scope_function(function: Callable[P, AsyncIterator[T]]) -> Callable[P, AbstractAsyncContextManager[T]]:
@@ -120,10 +121,10 @@ class EntryCheck:
             warnings.warn(self._message, RuntimeWarning, stacklevel=2)
 
 
-class _Scope(Generic[T]):
+class CheckedScope(Generic[T_co]):
     """A context manager that can be entered once, and that warns if it is never entered."""
 
-    def __init__(self, manager: AbstractAsyncContextManager[T], name: str) -> None:
+    def __init__(self, manager: AbstractAsyncContextManager[T_co], name: str) -> None:
         self._manager = manager
         self._name = name
         self._is_entered = False
@@ -133,15 +134,7 @@ class _Scope(Generic[T]):
     def __repr__(self) -> str:
         return f"<result of {self._name}, for a `with` statement>"
 
-    # The facade for threads does not use `__enter__` and `__exit__`. It calls `__aenter__` and `__aexit__` in its loop.
-
-    def __enter__(self) -> NoReturn:
-        _refuse_plain_with(self, self._name)
-
-    def __exit__(self, *error: object) -> None:
-        """Do nothing. Python calls `__enter__` only if this method exists."""
-
-    async def __aenter__(self) -> T:
+    async def __aenter__(self) -> T_co:
         if self._is_entered:
             raise RuntimeError(f"the result of {self._name} can be entered only once; call the function again")
         self._is_entered = True
@@ -159,5 +152,16 @@ class _Scope(Generic[T]):
             self._loop.require()
         return await self._manager.__aexit__(kind, error, trace)
 
-    def __getattr__(self, name: str) -> NoReturn:
-        raise AttributeError(f"{name!r}: this is the scope of a `with` block; use the object that its `as` gives you")
+    if not TYPE_CHECKING:  # type checkers report these mistakes themselves
+        # The facade for threads does not use `__enter__` and `__exit__`. It calls the async methods in its loop.
+
+        def __enter__(self) -> NoReturn:
+            _refuse_plain_with(self, self._name)
+
+        def __exit__(self, *error: object) -> None:
+            """Do nothing. Python calls `__enter__` only if this method exists."""
+
+        def __getattr__(self, name: str) -> NoReturn:
+            raise AttributeError(
+                f"{name!r}: this is the scope of a `with` block; use the object that its `as` gives you"
+            )

@@ -75,7 +75,7 @@ API_PARTS: Final = {
         "coord_client.fencing.FENCES_TABLE",
         "coord_client.fencing.token_of",
     ],
-    "api periodic job": ["coord_client.recipes.once", "coord_client.Run"],
+    "api periodic job": ["coord_client.recipes.once", "coord_client.PeriodicJob", "coord_client.Run"],
     "api counter": ["coord_client.recipes.counter", "coord_client.Counter", "coord_client.Added"],
     "api queue": ["coord_client.recipes.queue", "coord_client.Queue", "coord_client.Item"],
     "api configuration": [

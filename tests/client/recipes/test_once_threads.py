@@ -29,6 +29,7 @@ def test_run_fails_only_if_the_shutdown_cuts_it_off(coord_address: str, is_main_
             assert run
             os.kill(os.getpid(), signal.SIGTERM)
             run.wait_for_stop()
+            run.record_success()
             if not finishes:
                 while not is_main_thread:
                     run.check()

@@ -7,8 +7,8 @@ The runner turns the cancellation into a graceful shutdown of its grant, and the
 from __future__ import annotations
 
 import inspect
-from collections.abc import Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, ExitStack
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager
 from contextvars import ContextVar
 from math import inf
 from traceback import format_exception_only
@@ -84,6 +84,10 @@ def is_own_cancellation(error: BaseException) -> bool:
 class LoggedFailure(Exception):
     """Replaces an error that the work's own thread has logged. Its text is the class and the message of that error."""
 
+    def __init__(self, error: BaseException) -> None:
+        super().__init__(describe_error(error))
+        self.class_name = type(error).__name__
+
 
 def describe_error(error: BaseException) -> str:
     """Return the class and the message of an error of the work.
@@ -127,7 +131,8 @@ class Runner:
     def __init__(self, path: str, shutdown: ClientShutdown, kind: GrantKind, *, is_in_background: bool) -> None:
         self.path = path
         self.kind = kind
-        self._is_in_background = is_in_background
+        self.logs_failures = is_in_background or kind is GrantKind.ITEM
+        """Whether the loop survives an error of its function."""
         self._is_for_thread = is_acting_for_thread()
         self.is_stopping = False
         self.grant: GrantState | None = None
@@ -161,9 +166,30 @@ class Runner:
         self.grant.stop()
         self._lose_with_outer_grant()
 
+    @contextmanager
+    def claiming(self, claim: GrantState, has_won: Callable[[], bool]) -> Iterator[None]:
+        """Give a stop's grace period to a request that must not be cancelled. After a win, the function is called."""
+
+        def give_up() -> None:
+            if claim.life.is_cancelled_by_stop:
+                self._set_grant(None)
+
+        self._set_grant(claim)
+        try:
+            with claim.observing(give_up):
+                yield
+        finally:
+            if not has_won():
+                self._set_grant(None)
+
+    def _set_grant(self, grant: GrantState | None) -> None:
+        self.grant = grant
+        if self.is_stopping:
+            self.stop()  # without a grant, this cancels the loop
+
     def only_logs(self, error: BaseException) -> bool:
         """Return whether the loop logs this error of its function, instead of raising it in the application."""
-        if self._is_in_background or self.kind is GrantKind.ITEM:
+        if self.logs_failures:
             return isinstance(error, Exception)
         return is_only_loss(error)
 
@@ -230,10 +256,10 @@ class Runner:
         try:
             async with new_block() as handle:
                 grant = handle._grant
-                if self.is_stopping:  # the grant has come together with the cancellation
+                if self.is_stopping and self.grant is None:  # the grant has come together with the cancellation
                     await anyio.sleep_forever()
 
-                self.grant = grant
+                self._set_grant(grant)
                 began_at = grant.now()
                 with self._shutdown.slow_stops.watching(grant):
                     value = await (work(handle) if self._is_for_thread else self._backend.call_work(work, handle))
@@ -242,9 +268,7 @@ class Runner:
                 if not was_stopped:
                     result = Result(value)
         finally:
-            self.grant = None
-            if self.is_stopping:
-                self.stop()  # no function runs now, so this cancels the loop
+            self._set_grant(None)
 
         if result is None and self.kind is GrantKind.ROLE and not self.is_stopping:
             self._on_role_released(grant.now() - began_at)

@@ -1,0 +1,224 @@
+"""One call's view of a job: its last claim, and the cluster's time.
+
+Only a write tells the exact time. A waiting call writes nothing: it watches the job's znode, and counts the time on its
+own clock. That count only decides when the call asks for the lock. Once a minute, the call compares it with a server's
+estimate, because the cluster's clock can jump, and the machine's clock can be slow or suspended.
+"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from math import inf
+from typing import Final, NamedTuple
+
+import anyio
+
+from coord_client._checks import Check
+from coord_client._operations.base_client import BaseClient
+from coord_client._operations.transaction import Set
+from coord_client._session.watches import Watch
+from coord_client.recipes.once._cluster_time import estimate_cluster_time
+from coord_client.recipes.once._cron import Cron
+from coord_client.recipes.once._rules import find_due_period, find_due_tick, find_used
+from coord_protocol.errors import BadVersion, NoNode
+from coord_protocol.jobs import CLOCK, Claim, ClockNote, Due, Schedule
+from coord_protocol.paths import join
+from coord_protocol.records import Stat
+
+CHECK_INTERVAL: Final = 60.0  # seconds between two comparisons of the clocks
+MAX_DRIFT_MS: Final = 1000  # by which the clocks may differ before the call reads the exact time
+
+
+class Reading(NamedTuple):
+    """The state of a job at one time."""
+
+    claim: Claim
+    stat: Stat
+    """Stat of the job's znode."""
+    now_ms: int
+    """The cluster's time."""
+    read_at: float
+    """The event loop's time at `now_ms`."""
+    is_exact: bool = True
+    """Whether `now_ms` is the time of a write. Only such a reading may lead to a claim."""
+    silence_ms: int = 0
+    """Time since the previous call by any worker; 0 if it was not measured."""
+
+    def to_loop_time(self, time_ms: float) -> float:
+        return self.read_at + (time_ms - self.now_ms) / 1000
+
+
+class JobView:
+    """Reads, watches and writes a job's znodes for a call with `schedule`, which is empty for a forced run."""
+
+    def __init__(self, client: BaseClient, path: str, schedule: Schedule, cron: Cron | None, *, waits: bool) -> None:
+        self.schedule = schedule
+        self.since_ms = 0
+        """Time of the first known call with `schedule`, by this worker or another one."""
+        self._client = client
+        self._path = path
+        self._clock_path = join(path, CLOCK)
+        self._cron = cron
+        self._waits = waits
+        self._is_polling = bool(schedule.interval_ms) and not waits
+        self._has_seen_own_schedule = False
+
+        self._record: tuple[Claim, Stat] | None = None
+        """The job's znode, as long as `_change` has not fired."""
+        self._change: Watch | None = None
+        self._expiries = 0
+        """`SessionLifetime.expiries` during the session that has set `_change`."""
+        self._wait = anyio.CancelScope()
+        """The current wait, which `_change` ends."""
+        self._check_at = inf
+        """The event loop's time of the next comparison of the clocks."""
+        self._written_ms = 0
+        """Time of the latest known write. An earlier estimate shows a jump back."""
+
+    async def read(self) -> Reading:
+        """Read the last claim, and then the cluster's time. A claim is thus in the future only after a jump back.
+
+        Raises `NoNode`.
+        """
+        client = self._client
+        claim, stat = await self._read_record()
+        previous_call = await client.exists(self._clock_path) if self._is_polling and claim.run_ms else None
+        if any(self.schedule):
+            if self._replaces_schedule(claim):
+                await self._inherit_first_call()
+            note = self._build_note(claim)
+        else:
+            note = await self.read_note() or ClockNote()
+
+        now_ms = (await client.put(self._clock_path, note.encode())).mtime
+        reading = Reading(claim, stat, now_ms, anyio.current_time())
+        self._written_ms = now_ms
+        self._schedule_check()
+        if not 0 < self.since_ms <= now_ms:
+            self.since_ms = now_ms
+            if any(self.schedule) and (dated := self._build_note(claim)) != note:
+                await client.put(self._clock_path, dated.encode())
+        return reading if previous_call is None else reading._replace(silence_ms=now_ms - previous_call.mtime)
+
+    async def update(self, reading: Reading) -> Reading | None:
+        """Bring a reading up to date without a write. Return None if that takes `read`. Raises `NoNode`."""
+        claim, stat = await self._read_record()
+        elapsed_ms = round((anyio.current_time() - reading.read_at) * 1000)
+        now_ms = reading.now_ms + elapsed_ms
+        has_changed = stat.mzxid != reading.stat.mzxid
+        if has_changed:
+            now_ms = max(now_ms, stat.mtime)
+            self._written_ms = max(self._written_ms, stat.mtime)
+        reading = Reading(claim, stat, now_ms, reading.read_at + elapsed_ms / 1000, is_exact=False)
+
+        is_check_due = anyio.current_time() >= self._check_at
+        if is_check_due:
+            estimate = await estimate_cluster_time(self._client.session, not_before=self._check_at)
+            self._schedule_check()
+            lag_ms = (reading.to_loop_time(estimate.now_ms) - estimate.read_at) * 1000
+            if lag_ms > MAX_DRIFT_MS or estimate.now_ms < self._written_ms - MAX_DRIFT_MS:
+                return None
+        if (has_changed or is_check_due) and await self._lacks_note(claim):
+            return None
+        return reading
+
+    async def write(self, claim: Claim, reading: Reading, *checks: Check) -> bool:
+        """Replace the claim that was read. Return False if another client has interfered."""
+        stat = reading.stat
+        data = claim._replace(write=[stat.czxid, stat.version + 1]).encode()
+        try:
+            await self._client.transaction(*checks, Set(self._path, data, stat.version))
+        except (BadVersion, NoNode):
+            return False
+        finally:
+            self._record = None
+        return True
+
+    def close(self) -> None:
+        """Stop watching the job, until the next read."""
+        self._record = None
+        if self._change is not None:
+            self._change.cancel()
+
+    # Waiting.
+
+    @contextmanager
+    def waiting(self) -> Iterator[None]:
+        """Run a wait, which `wake_at` can end."""
+        with self._client.session.states.until_closed(), anyio.CancelScope() as scope:
+            self._wait = scope
+            try:
+                yield
+            finally:
+                self._wait = anyio.CancelScope()
+
+    def wake_at(self, time: float) -> None:
+        """End the current wait at a time of the event loop, or when the job has changed, or needs an `update`."""
+        self._wait.deadline = -inf if self._record is None else min(time, self._check_at)
+
+    def _on_change(self, event: object) -> None:
+        self._record = None
+        if self._wait.deadline != inf:  # a slow request for the lock must not be interrupted again and again
+            self._wait.cancel()
+
+    def _schedule_check(self) -> None:
+        self._check_at = (anyio.current_time() // CHECK_INTERVAL + 1) * CHECK_INTERVAL  # the same for all calls
+
+    async def _read_record(self) -> tuple[Claim, Stat]:
+        expiries = self._client.session.lifetime.expiries
+        if self._record is not None and self._expiries == expiries:
+            return self._record
+
+        self.close()
+        if self._is_polling:
+            data, stat = await self._client.get(self._path)
+            return Claim.decode(self._path, data, stat.mtime), stat
+
+        (data, stat), self._change = await self._client.get_and_watch(self._path)
+        record = self._record = Claim.decode(self._path, data, stat.mtime), stat
+        self._expiries = expiries
+        self._has_seen_own_schedule |= record[0].schedule == self.schedule
+        self._change.add_callback(self._on_change)
+        return record
+
+    # The note in `clock`, which each caller overwrites.
+
+    async def read_note(self) -> ClockNote | None:
+        """Return None if no worker has called."""
+        try:
+            data, stat = await self._client.get(self._clock_path)
+        except NoNode:
+            return None
+        note = ClockNote.decode(data)
+        return note._replace(since_ms=note.since_ms or stat.mtime) if note and any(note.schedule) else note
+
+    def _replaces_schedule(self, claim: Claim) -> bool:
+        """Return whether this call's schedule is newer than the claim's."""
+        if claim.schedule == self.schedule or self._has_seen_own_schedule or claim == Claim():
+            return False
+        return self._cron is not None or any(claim.schedule)
+
+    async def _inherit_first_call(self) -> None:
+        note = await self.read_note()
+        if note is not None and note.schedule == self.schedule:
+            self.since_ms = min(self.since_ms or note.since_ms, note.since_ms)
+
+    def _build_note(self, claim: Claim) -> ClockNote:
+        """Return this call's note. It does not depend on the present time, so that it need not be renewed."""
+        is_replacement = self._replaces_schedule(claim)
+        due = Due()
+        if (is_replacement or claim.schedule == self.schedule) and not claim.is_paused:
+            if self._cron is not None:
+                due = find_due_tick(self._cron, find_used(self._cron, claim, self.since_ms))
+            elif self._waits:
+                start_ms = max(claim.period_start_ms, claim.tick_ms, claim.first_call_ms)
+                due = find_due_period(self.schedule.interval_ms, start_ms)
+        note = ClockNote(due=due if due > claim.due else Due())
+        return note._replace(schedule=self.schedule, since_ms=self.since_ms) if is_replacement else note
+
+    async def _lacks_note(self, claim: Claim) -> bool:
+        """Return whether this call must write its note. It leaves the note of another new schedule alone."""
+        own = self._build_note(claim)
+        if own == ClockNote():
+            return False
+        stored = await self.read_note() or ClockNote()
+        return stored.due < own.due if stored.schedule == own.schedule else not any(stored.schedule)

@@ -1,0 +1,60 @@
+"""Whether a periodic job is in trouble. The servers' metrics and the commands share these rules. No I/O.
+
+A worker that dies records nothing. Its run shows as a claim without an outcome and without a holder of the lock,
+and then as `Claim.died` in the next claim. Times are Unix milliseconds on the cluster's clock.
+"""
+
+from enum import Enum, auto
+from typing import Final
+
+from coord_protocol.jobs import MAX_EARLY_MS, Claim, ClockNote, Due, Outcome
+
+NO_OUTCOME: Final = "no outcome: its worker died, lost its lock, or could not write"
+
+
+class JobProblem(Enum):
+    FAILED = auto()
+    """The last run that has ended has failed, or has recorded no outcome."""
+    HANGS = auto()
+    """A run has lasted past the next tick."""
+    OVERDUE = auto()
+    """No worker has claimed a tick, although the lock is free."""
+    AHEAD = auto()
+    """The cluster's clock has jumped back behind the last tick, so the job does not run."""
+
+
+def find_last_outcome(claim: Claim, stored: Outcome, *, is_over: bool) -> Outcome:
+    """Return the outcome of the last run that has ended. `is_over` says that the claim's worker has left the lock.
+
+    For a run without a record, `ended_ms` is the time of the last claim.
+    """
+    if claim.lacks_outcome(stored) and (is_over or claim.died):
+        worker = claim.worker if is_over else claim.died
+        return stored._replace(failure=NO_OUTCOME, worker=worker, ended_ms=claim.run_ms)
+    if not any(claim.schedule) and stored.claim != claim.last_run:  # an earlier release has run the job since
+        return Outcome()
+    return stored
+
+
+def find_promised(claim: Claim, note: ClockNote) -> Due:
+    """Return the next run that the workers have stored. Of two schedules, the one with the later run counts."""
+    # A note outlasts the claim that its writer has made next, and the end of a pause.
+    is_note_current = note.due.due_ms > max(claim.period_start_ms, claim.tick_ms)
+    return max(claim.due, note.due) if is_note_current else claim.due
+
+
+def find_problems(claim: Claim, last: Outcome, due: Due, running_since_ms: int | None, now_ms: int) -> list[JobProblem]:
+    """Return the problems of a job. `running_since_ms` is the time at which the lock's holder has asked for it."""
+    if claim.is_paused:
+        return []
+    problems = [JobProblem.FAILED] if last.failure else []
+    if due.due_ms and due.due_ms < now_ms:
+        if running_since_ms is None:
+            if now_ms > due.overdue_ms:
+                problems.append(JobProblem.OVERDUE)
+        # A worker that has only just taken the lock for a due tick is about to claim it.
+        elif running_since_ms < due.due_ms or now_ms - running_since_ms > due.overdue_ms - due.due_ms:
+            problems.append(JobProblem.HANGS)
+    if claim.schedule.cron and claim.tick_ms > now_ms + MAX_EARLY_MS:
+        problems.append(JobProblem.AHEAD)
+    return problems
