@@ -110,7 +110,7 @@ def test_invalid_schedule_is_a_usage_error(shell: Shell, options: tuple[str, ...
 
 @pytest.mark.parametrize(
     ("option", "value", "fix"),
-    [("--cron", "@daily", "0 0 * * *"), ("--cron", "1h", "--every"), ("--every", "30 2 * * *", "--cron")],
+    [("--cron", "@daily 5", "five fields"), ("--cron", "1h", "--every"), ("--every", "30 2 * * *", "--cron")],
 )
 def test_mistaken_schedule_names_the_fix(shell: Shell, option: str, value: str, fix: str) -> None:
     ended = shell.coord("once", "/job", option, value, "--", "true")

@@ -59,7 +59,7 @@ async def test_worker_gets_a_tick_and_records_its_outcome(world: ClientWorld) ->
 @pytest.mark.parametrize(
     ("schedule", "tz"),
     [
-        *[(text, None) for text in ("", "60", "@daily", "61 * * * *", "60 * * * * *", "0 0 30 2 *", "0 0 */31 * 1#2")],
+        *[(text, None) for text in ("", "60", "@reboot", "61 * * * *", "60 * * * * *", "0 0 30 2 *", "0 0 */31 * 1#2")],
         ("* 2 25-31 3 */7", BERLIN),
         *[(NIGHTLY, tz) for tz in ("", "Berlin", "Europe", "localtime", "../UTC", "a\0")],
         (60, BERLIN),

@@ -1,0 +1,72 @@
+"""Run a command as one run of a periodic job: its time limit, its outcome, and the job's warnings."""
+
+import logging
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+import click
+import trio
+
+from coord.cli.common.exit_codes import ExitCode, Failure
+from coord.cli.locks.guarded_command import CommandEnded
+from coord.cli.locks.lock import RunCommand
+from coord.cli.locks.run_options import LockOptions
+from coord_client import Client, Held, Run
+from coord_client._grants.grant import min_margin
+from coord_client.recipes.once import JOB_ATTRIBUTE
+from coord_protocol.printable import printable
+
+STOP_TOLERANCE: Final = 0.1  # seconds; the timer of --max-hold starts a moment before the command
+
+
+def extend_max_hold(max_hold: float | None, options: LockOptions, client: Client) -> float | None:
+    """Return the job's `max_hold` with which the command gets SIGTERM after `--max-hold`, before its lock is lost."""
+    if max_hold is None:
+        return None
+    return max_hold + options.margin(client.session.timeout) - min_margin(client.session.timeout)
+
+
+async def supervise_run(max_hold: float | None, run: Held, run_command: RunCommand) -> CommandEnded:
+    """Tell the command its tick, and record its failure."""
+    assert isinstance(run, Run)
+    started_at = trio.current_time()
+
+    def fail_if_overrun() -> None:
+        if max_hold is not None and trio.current_time() - started_at >= max_hold - STOP_TOLERANCE:
+            reason = f"stopped after --max-hold of {max_hold:g} s"
+            run.record_failure(reason)
+            raise Failure(f"{run.path}: the command was {reason}", ExitCode.LOST)
+
+    try:
+        ended = await run_command({"COORD_SCHEDULED_AT": run.scheduled_at.isoformat(timespec="seconds")})
+    finally:
+        if run.lost:  # for example because the command has ignored SIGTERM
+            fail_if_overrun()
+
+    if ended.was_lock_expiring:
+        fail_if_overrun()
+        run.record_failure("stopped because the session could not be confirmed")
+    elif ended.exit_code:
+        run.record_failure(f"exit code {ended.exit_code}")
+    return ended
+
+
+class _JobWarnings(logging.Handler):
+    """Prints the client's warnings about a job, also under cron. The commands hide the client's other messages."""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        if hasattr(record, JOB_ATTRIBUTE):
+            click.echo(f"warning: {printable(record.getMessage())}", err=True)
+
+
+@contextmanager
+def printing_job_warnings() -> Iterator[None]:
+    """Print the client's warnings about jobs to stderr."""
+    logger = logging.getLogger("coord_client")
+    handler = _JobWarnings()
+    logger.addHandler(handler)
+    try:
+        yield
+    finally:
+        logger.removeHandler(handler)
