@@ -23,7 +23,7 @@ from tests.waiting import WAIT_TIMEOUT
 
 MODULES = (*PACKAGES, "coord_client.crdt", "coord_client.fencing", "coord_client.reads", "coord_client.renewal")
 STUB_CLASSES = {kind.name: kind for kind in ast.parse(PATH.read_text()).body if isinstance(kind, ast.ClassDef)}
-BASE_CLASSES = {"Grant", "_BaseClient", "_Lockable", "_Role"}
+BASE_CLASSES = {"Grant", "_BaseClient", "_CheckedScope", "_Lockable", "_Role"}
 """Classes of the stub that have no objects of their own."""
 PASSWORD = "tiger"
 ASYNC_SYNTAX = re.compile(r".*(?:\bawait\b|\basync\s+(?:with|for|def)\b).*")
@@ -90,7 +90,9 @@ def make_objects(client: sync.Client, scopes: ExitStack) -> Iterator[tuple[str, 
     yield "Held", enter(client.lock("/lock")), "/lock"
     yield "Election", client.election("/leader"), "/leader"
     yield "Leadership", enter(client.election("/leader")), "/leader"
-    yield "Run", enter(client.once_per("/job", 60)), "/job"
+    job = client.once_per("/job", 60)
+    yield "PeriodicJob", job, "/job"
+    yield "Run", enter(job), "/job"
     yield "Stream", enter(client.election("/leader").watch_leader()), "/leader"
     yield "Stream", enter(client.states()), "1 unread"
     yield "Watch", client.exists_and_watch("/mode")[1], "/mode"

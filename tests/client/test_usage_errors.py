@@ -74,10 +74,10 @@ async def test_recipe_refuses_an_invalid_path_at_once() -> None:
     async with client_of(InlineServer()) as client:
         partitions = partial(client.partitions, ids=[1])
         makers: list[Callable[[str], object]] = [client.lock, client.election, client.queue, client.counter, partitions]
-        for make in makers:
+        for make in *makers, partial(client.once_per, interval=60):
             with pytest.raises(ValueError, match="invalid path 'app'"):
                 make("app")
-        for scope in client.config("app", default=b""), client.once_per("app", 60), client.watch("app"):
+        for scope in client.config("app", default=b""), client.watch("app"):
             with pytest.raises(ValueError, match="invalid path 'app'"):
                 await scope.__aenter__()
 

@@ -4,9 +4,8 @@ import json
 import re
 import subprocess
 import sys
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
-from datetime import UTC, datetime, timedelta
+from contextlib import suppress
+from datetime import UTC, datetime
 from typing import Any
 from unittest.mock import patch
 
@@ -21,25 +20,11 @@ from tests.client.client_world import ClientWorld, in_every_way
 from tests.client.inline_server import InlineServer
 from tests.client.lost_answers import at_every_write
 from tests.client.opening import client_of
+from tests.client.recipes.periodic import DAY, HOUR, NIGHTLY, PATH, SECOND, TICK, call, world_at
 from tests.core.world import World
 from tests.tiers import seeds
 
-PATH = "/jobs/report"
-NIGHTLY = "30 2 * * *"
 BERLIN = "Europe/Berlin"
-TICK = datetime(2030, 1, 10, 2, 30, tzinfo=UTC)
-SECOND, HOUR, DAY = timedelta(seconds=1), timedelta(hours=1), timedelta(days=1)
-
-
-async def call(client: Client, schedule: str | float = NIGHTLY, path: str = PATH, **options: Any) -> datetime | None:
-    async with client.once_per(path, schedule, **options) as run:
-        return None if run is None else run.scheduled_at
-
-
-@asynccontextmanager
-async def world_at(start: datetime) -> AsyncIterator[tuple[coord.SimulatedWorld, Client]]:
-    async with coord.simulated(servers=1, start=start) as world:
-        yield world, await world.connect()
 
 
 @pytest.mark.ci

@@ -107,8 +107,9 @@ COMMUTATIVE_WRITES: Final = "CrdtCounter.add CrdtMaxRegister.write CrdtSet.add"
 """A late write of this kind replaces no newer data, and it must continue without a quorum."""
 
 GRANTS: Final = """
-    Client.lock_all Client.once_per Leadership.hand_over Lease.acquire Lease.take_over Lockable.acquire Lockable.release
-    Partitioner.run Partitioner.running Queue.run Queue.running Queue.take Role.run Role.running
+    Client.lock_all Leadership.hand_over Lease.acquire Lease.take_over Lockable.acquire Lockable.release
+    Partitioner.run Partitioner.running PeriodicJob.run PeriodicJob.running Queue.run Queue.running Queue.take
+    Role.run Role.running
 """
 """Calls that ask for a new grant, in any session, or that give up a grant."""
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
-from typing import Final, NoReturn, TypeVar, cast
+from typing import Any, Final, NoReturn, TypeVar, cast
 
 import anyio
 
@@ -58,18 +58,20 @@ class PeriodicJob(CheckedScope[R_co]):
     ) -> None:
         """`started_at` is the event loop's time by which a call with a cron expression is judged; None for now."""
         validate_path(path)
-        self._schedule = _parse_schedule(path, interval, tz, max_late)
+        schedule = _parse_schedule(path, interval, tz, max_late)
         require_grace_period(grace_period)
         require_max_hold(max_hold)
         self.path: str = path
         """Path of the job."""
         self._client = client
-        self._timeout = timeout
-        self._max_hold = max_hold
-        self._max_late = max_late
-        self._grace_period = grace_period
-        self._started_at = started_at
+        self._compete = partial(
+            _compete, client, path, schedule, timeout=timeout, max_hold=max_hold, max_late=max_late,
+            grace_period=grace_period, started_at=started_at,
+        )  # fmt: skip
         super().__init__(cast(AbstractAsyncContextManager[R_co], self._compete(waits=wait)), "`once_per(…)`")
+
+    def __repr__(self) -> str:
+        return f"<periodic job {self.path}>"
 
     @takes_work
     async def run(self, work: Callable[[Run], Awaitable[object]]) -> NoReturn:
@@ -110,7 +112,7 @@ class PeriodicJob(CheckedScope[R_co]):
     async def _serve(self, work: Callable[[Run], Awaitable[object]], runner: Runner) -> NoReturn:
         """The loop of `run` and `running`. It needs no pause after a failure, because the schedule limits the runs."""
         runner.logs_failures = True
-        new_block = cast(Callable[[], AbstractAsyncContextManager[Run]], partial(self._compete, runner, waits=True))
+        new_block: Callable[[], Any] = partial(self._compete, waits=True, runner=runner)  # it never yields None
         has_begun: bool
 
         async def call(run: Run) -> None:
@@ -133,24 +135,36 @@ class PeriodicJob(CheckedScope[R_co]):
                     raise
                 log.exception("%s: the work has failed", self.path)
 
-    @asynccontextmanager
-    async def _compete(self, runner: Runner | None = None, *, waits: bool) -> AsyncIterator[Run | None]:
-        """Yield a `Run` if this worker gets a tick or a period, and otherwise None."""
-        schedule = self._schedule
-        worker = Worker(self._client, self.path, schedule, waits=waits, grace_period=self._grace_period, runner=runner)
-        attempt: Attempt
-        if isinstance(schedule, Cron):
-            attempt = TickCall(worker, schedule, self._max_late, self._started_at).win
-        else:
-            attempt = partial(wait_for_period if waits else try_period, worker)
 
-        run = await begin_run(worker, attempt, self._timeout)
-        if run is None:
-            yield None
-            return
-        async with hold(run):
-            with noting_end(run, self._max_hold):
-                yield run
+@asynccontextmanager
+async def _compete(
+    client: BaseClient,
+    path: str,
+    schedule: Cron | float,
+    *,
+    waits: bool,
+    timeout: float | None,
+    max_hold: float | None,
+    max_late: float | None,
+    grace_period: float,
+    started_at: float | None,
+    runner: Runner | None = None,
+) -> AsyncIterator[Run | None]:
+    """Yield a `Run` if this worker gets a tick or a period, and otherwise None."""
+    worker = Worker(client, path, schedule, waits=waits, grace_period=grace_period, runner=runner)
+    attempt: Attempt
+    if isinstance(schedule, Cron):
+        attempt = TickCall(worker, schedule, max_late, started_at).win
+    else:
+        attempt = partial(wait_for_period if waits else try_period, worker)
+
+    run = await begin_run(worker, attempt, timeout)
+    if run is None:
+        yield None
+        return
+    async with hold(run):
+        with noting_end(run, max_hold):
+            yield run
 
 
 def _parse_schedule(path: str, interval: float | str, tz: str | None, max_late: float | None) -> Cron | float:

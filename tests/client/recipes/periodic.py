@@ -1,0 +1,37 @@
+"""What the tests of periodic jobs share."""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+import coord
+from coord_client import Client
+from coord_protocol.jobs import Claim, Outcome
+
+PATH = "/jobs/report"
+NIGHTLY = "30 2 * * *"
+TICK = datetime(2030, 1, 10, 2, 30, tzinfo=UTC)
+SECOND, HOUR, DAY = timedelta(seconds=1), timedelta(hours=1), timedelta(days=1)
+
+
+async def call(client: Client, schedule: str | float = NIGHTLY, path: str = PATH, **options: Any) -> datetime | None:
+    async with client.once_per(path, schedule, **options) as run:
+        return None if run is None else run.scheduled_at
+
+
+@asynccontextmanager
+async def world_at(start: datetime) -> AsyncIterator[tuple[coord.SimulatedWorld, Client]]:
+    async with coord.simulated(servers=1, start=start) as world:
+        yield world, await world.connect()
+
+
+async def read_claim(client: Client) -> Claim:
+    data, stat = await client.get(PATH)
+    return Claim.decode(PATH, data, stat.mtime)
+
+
+async def read_outcome(client: Client) -> Outcome:
+    outcome = Outcome.decode((await client.get(f"{PATH}/outcome")).data)
+    assert outcome is not None
+    return outcome
