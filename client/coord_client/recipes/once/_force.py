@@ -77,7 +77,7 @@ async def _require_job(worker: Worker) -> None:
 
 def _parse_stored(path: str, stored: Schedule) -> Cron | None:
     try:
-        return Cron(stored.cron, stored.tz) if stored.cron else None
+        return Cron.from_stored(stored) if stored.cron else None
     except ValueError as error:
         raise InvalidRecord(path, f"its schedule cannot be used, so pass one: {error}") from None
 
