@@ -2,7 +2,7 @@
 
 import socket
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 
 from coord_protocol.address import Address
@@ -13,11 +13,12 @@ CHUNK_BYTES = 1 << 16
 class Relay:
     """Forwards data in both directions until `hold` is called. Created by `relaying`."""
 
-    def __init__(self, listener: socket.socket, server: Address) -> None:
+    def __init__(self, listener: socket.socket, server: Address, inspect: Callable[[bytes], None]) -> None:
         self.address = str(Address(*listener.getsockname()))
         """Address for clients: host:port."""
         self._listener = listener
         self._server = server
+        self._inspect = inspect
         self._flows = threading.Event()
         self._flows.set()
         self._sockets = [listener]
@@ -26,6 +27,10 @@ class Relay:
     def hold(self) -> None:
         """Stop forwarding. The connections stay open, so neither side is notified."""
         self._flows.clear()
+
+    def resume(self) -> None:
+        """Forward again, beginning with the data that was held."""
+        self._flows.set()
 
     def cut(self, last_bytes: bytes = b"") -> None:
         """Send `last_bytes` to the clients and end their connections, without the closing message of TLS."""
@@ -58,15 +63,16 @@ class Relay:
     def _pump(self, source: socket.socket, target: socket.socket) -> None:
         with suppress(OSError):
             while data := source.recv(CHUNK_BYTES):
+                self._inspect(data)
                 self._flows.wait()
                 target.sendall(data)
             target.shutdown(socket.SHUT_WR)
 
 
 @contextmanager
-def relaying(server: str) -> Iterator[Relay]:
-    """Run a proxy in front of `server`, host:port."""
-    relay = Relay(socket.create_server(("127.0.0.1", 0)), Address.parse(server))
+def relaying(server: str, inspect: Callable[[bytes], None] = lambda data: None) -> Iterator[Relay]:
+    """Run a proxy in front of `server`, host:port. `inspect` sees the data of both directions before it is sent."""
+    relay = Relay(socket.create_server(("127.0.0.1", 0)), Address.parse(server), inspect)
     acceptor = threading.Thread(target=relay.accept, daemon=True)
     acceptor.start()
     try:

@@ -10,6 +10,7 @@ import coord
 from coord.admin.jobs import MAX_SEARCHED
 from coord_client import Create
 from coord_client.sync import connect
+from coord_protocol.jobs import PAUSED_MS, Claim
 from tests.cli.commands import Shell
 
 pytestmark = [pytest.mark.ci, pytest.mark.e2e]
@@ -101,6 +102,9 @@ def test_command_gets_sigterm_after_max_hold(shell: Shell, reaction: str) -> Non
         ("--cron", "* * * * *", "--tz", "Berlin"),
         ("--cron", "* * * * *", "--every", "60"),
         ("--every", "60", "--tz", "UTC"),
+        ("--every", "60", "--max-late", "5"),
+        ("--cron", "* * * * *", "--max-late", "0.5"),
+        ("--cron", "0 0 0 13 * FRI"),
     ],
 )
 def test_invalid_schedule_is_a_usage_error(shell: Shell, options: tuple[str, ...]) -> None:
@@ -117,3 +121,32 @@ def test_mistaken_schedule_names_the_fix(shell: Shell, option: str, value: str, 
 
     assert ended.code == 2
     assert fix in ended.stderr
+
+
+def test_tick_older_than_max_late_runs_only_by_force(shell: Shell) -> None:
+    tick = datetime.now(UTC) - timedelta(minutes=2)
+    once = ("once", "/job", "--cron", f"{tick.minute} {tick.hour} * * *", "--max-late", "1m", "-E", "9")
+
+    skipped = shell.coord(*once, "--", "echo", "ran")
+    forced = shell.coord(*once, "--force", "--", "echo", "ran")
+
+    assert (skipped.code, skipped.text, skipped.stderr.count("--max-late")) == (9, "", 1)
+    assert (forced.code, forced.text, forced.stderr) == (0, "ran\n", "")
+
+
+@pytest.mark.parametrize("schedule", [("--cron", "* * * * * *"), ("--every", "1")])
+def test_terminal_is_told_of_a_pause(shell: Shell, schedule: tuple[str, str]) -> None:
+    shell.ask("put", "/job", Claim(tick_ms=PAUSED_MS).encode().decode())
+
+    with shell.on_terminal("once", "/job", *schedule, "-E", "9", "--", "true") as terminal:
+        terminal.until_shown("paused")
+        assert terminal.wait() == 9
+
+
+def test_job_whose_program_cannot_start_is_announced_without_a_run(shell: Shell) -> None:
+    ended = shell.coord("once", "/job", "--cron", "@daily", "--", "no-such-program")
+
+    claim = Claim.decode("/job", shell.ask("get", "/job").stdout, 0)
+    assert ended.code == 127
+    assert (claim.schedule.cron, claim.last_run) == ("0 0 * * *", "")
+    assert claim.due.overdue_ms

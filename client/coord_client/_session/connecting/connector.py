@@ -60,6 +60,8 @@ _ATTEMPT_ERRORS: Final = (*STREAM_ERRORS, ValueError, ConnectionLost)
 
 _EXPIRED_CERTIFICATE: Final = re.compile("certificate (has )?expired")
 """OpenSSL's words for an expired certificate of the server (with "has") or of this client."""
+_REFUSED_CERTIFICATE: Final = re.compile("certificate|unknown ca|decrypt error")
+"""Words for a certificate that this client or the server has refused. The last are OpenSSL's for a wrong signature."""
 _LOOK_UP: Final = ""
 """Stands in for an IP address as the key under which a failed name look-up is recorded."""
 
@@ -243,6 +245,16 @@ class Connector:
             if any(failure.may_lack_quorum for failure in failures.values()):
                 return True
         return False
+
+    @property
+    def is_certificate_refused(self) -> bool:
+        """Whether the latest attempt at each server has failed because of its certificate or this client's."""
+
+        def is_refused(address: Address) -> bool:
+            failures = self._failures.get(address, {})
+            return any(_REFUSED_CERTIFICATE.search(failures[ip].text) for ip in failures if ip != _LOOK_UP)
+
+        return all(map(is_refused, self.host_provider.addresses))
 
     def start_look_ups(self) -> list[Name]:
         """Look up the names of all servers at the same time. Return the names whose first look-up is not finished."""
