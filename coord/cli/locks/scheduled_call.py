@@ -10,13 +10,11 @@ from typing import Final
 import click
 import trio
 
-from coord.cli.common.exit_codes import ExitCode, Failure
+from coord.cli.common.exit_codes import ExitCode, Failure, choose_exit_code
 from coord.cli.locks.run_options import LockOptions
 from coord_client import Client, Run, SessionState
-from coord_client._runtime.retry import RETRY_PAUSE, TEMPORARY
-from coord_client.recipes.once import Cron
-from coord_client.recipes.once._rules import decide
-from coord_protocol.errors import ClusterReset, CoordError, OperationTimeout
+from coord_client.recipes.once import Cron, find_meant_tick
+from coord_protocol.errors import CoordError, OperationTimeout
 from coord_protocol.jobs import MAX_LATE_MS, Claim
 from coord_protocol.printable import printable
 
@@ -34,8 +32,7 @@ def plan_call(cron: Cron, now_ms: int, max_late: float | None) -> tuple[int, flo
     >>> plan_call(hourly, 3_601_000, None), plan_call(hourly, 3_590_000, 30), plan_call(hourly, 7_000_000, None)
     ((3600000, 600.0), (3600000, 40.0), (3600000, 200.0))
     """
-    decision = decide(cron, Claim(), called_ms=now_ms, now_ms=now_ms, waits=False)
-    tick_ms = int(decision.next_ms) if decision.sleeps else decision.latest_ms
+    tick_ms = find_meant_tick(cron, now_ms)
     too_late_ms = inf if max_late is None else tick_ms + max_late * 1000
     return tick_ms, (min(now_ms + MAX_LATE_MS, cron.find_next(tick_ms), too_late_ms) - now_ms) / 1000
 
@@ -99,10 +96,11 @@ class ScheduledCall:
                     if run is None and unanswered is not None:
                         await self._refuse_lost_claim(client, unanswered)
                     break
-                except TEMPORARY as error:
+                except CoordError as error:
                     if not error.definite:
                         unanswered = error
-                    if isinstance(error, ClusterReset) or not await self._wait_for_connection(client):
+                    is_outage = choose_exit_code(error) is ExitCode.UNREACHABLE
+                    if not is_outage or not await self._wait_for_connection(client):
                         raise
             self._is_competing = False
             yield run
@@ -110,9 +108,9 @@ class ScheduledCall:
     async def _wait_for_connection(self, client: Client) -> bool:
         """Return False if the call must give up."""
         with trio.move_on_at(self._give_up_at):
-            while not client.session.connector.is_certificate_refused:
-                await trio.sleep(RETRY_PAUSE)
-                if client.state is SessionState.CONNECTED or client.session.is_closed:
+            while not (client.session.is_closed or client.session.connector.is_certificate_refused):
+                await trio.sleep(POLL)
+                if client.state is SessionState.CONNECTED:
                     return True
         return False
 
