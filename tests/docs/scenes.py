@@ -87,7 +87,7 @@ SCENES: dict[str, dict[str, Scene]] = {
             """),
     },
     "coord/docs/guides/periodic-jobs.md": {
-        "run.scheduled_at": endless(
+        "write_report": endless(
             "writing the report for",
             """
             once_per = client.once_per
