@@ -233,6 +233,31 @@ tests:
           - {labels: '{alertname="CoordJobsInTrouble", subtree="/dead"}', value: 1}
           - {labels: '{alertname="CoordJobsInTrouble", subtree="/stuck"}', value: 1}
 
+  # Member a stops while the jobs are in trouble. Member c is partitioned, and sees no new run.
+  - interval: 1m
+    input_series:
+      - {series: 'coord_info{instance="good"}', values: 1x20}
+      - {series: 'coord_ready{instance="c"}', values: 0x20}
+      - {series: 'coord_periodic_jobs{instance="a", subtree="/failed", state="failed"}', values: 1x12 stale}
+      - {series: 'coord_periodic_jobs{instance="b", subtree="/failed", state="failed"}', values: 1x20}
+      - {series: 'coord_periodic_jobs{instance="b", subtree="/hanging", state="hanging"}', values: 1x20}
+      - {series: 'coord_periodic_jobs{instance="b", subtree="/overdue", state="overdue"}', values: 2x20}
+      - {series: 'coord_periodic_jobs{instance="b", subtree="/changing", state="hanging"}', values: 1x12 0x7}
+      - {series: 'coord_periodic_jobs{instance="b", subtree="/changing", state="failed"}', values: 0x12 1x7}
+      - {series: 'coord_periodic_jobs{instance="b", subtree="/good", state="ok"}', values: 1x20}
+      - {series: 'coord_periodic_jobs{instance="b", subtree="/good", state="paused"}', values: 1x20}
+      - {series: 'coord_periodic_jobs{instance="b", subtree="/good", state="unchecked"}', values: 1x20}
+      - {series: 'coord_periodic_jobs{instance="b", subtree="/good", state="failed"}', values: 0x12 1x7}
+      - {series: 'coord_periodic_jobs{instance="c", subtree="/good", state="overdue"}', values: 1x20}
+    promql_expr_test:
+      - expr: count by (alertname, subtree) (ALERTS{alertstate="firing", instance!="c"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="CoordPeriodicJobInTrouble", subtree="/failed"}', value: 1}
+          - {labels: '{alertname="CoordPeriodicJobInTrouble", subtree="/hanging"}', value: 1}
+          - {labels: '{alertname="CoordPeriodicJobInTrouble", subtree="/overdue"}', value: 1}
+          - {labels: '{alertname="CoordPeriodicJobInTrouble", subtree="/changing"}', value: 1}
+
   # The leadership moves from a to b while a lock is stuck. Member c is partitioned, and has an old state.
   - interval: 1m
     input_series:
