@@ -34,7 +34,7 @@ EXIT_COMMANDS: Final = ("exit", "quit")
 # Commands that run inside the shell. The others fork, take over signals or the terminal, or use no cluster.
 OFFERED: Final = (
     *(name for name in SECTIONS["Znodes"] if name != "shell"),
-    "status", "queue", "session", "lease", "member", "backup", "verify",
+    "status", "queue", "job", "session", "lease", "member", "backup", "verify",
     "admin", "admin snapshot", "admin erase-history",
 )  # fmt: skip
 

@@ -9,11 +9,13 @@ import pytest
 import trio
 
 import coord
-from coord.admin.jobs import JobProblem, JobSearch, JobStatus, read_job
+from coord.admin.jobs.search import JobSearch
+from coord.admin.jobs.status import JobStatus, read_job
 from coord.admin.recognition import Recipe, RecipeKind, recognize_persistent
 from coord_client import Client, Create, LockLost, WaitTimeout
 from coord_client._profiles.values import parse_acl
 from coord_client.recipes.once import repeat_now
+from coord_protocol.job_health import JobProblem
 from coord_protocol.records import EventType
 
 PATH = "/jobs/report"

@@ -45,8 +45,8 @@ assert slow_modules.isdisjoint(sys.modules)
 def test_help_fits_on_a_screen() -> None:
     lines = CliRunner().invoke(main, ["--help"], terminal_width=78).output.splitlines()  # click's width at 80 columns
 
-    assert len(lines) <= 52
-    assert len(main.list_commands(click.Context(main))) <= 32
+    assert len(lines) <= 54
+    assert len(main.list_commands(click.Context(main))) <= 34
 
 
 def test_help_of_serve_groups_the_settings_by_table() -> None:

@@ -51,6 +51,10 @@ USES: Final = {
     "queue list": "/jobs",
     "queue retry": "/jobs --dead",
     "queue drop": "/jobs item-100-0000000000 --yes",
+    "job list": "",
+    "job pause": "/periodic",
+    "job resume": "/periodic",
+    "job runs": "/periodic",
     "lease acquire": "/staging --owner run-1 --ttl 1h",
     "lease renew": "/staging --owner run-1 --ttl 1h",
     "lease revoke --owner run-1": "/staging",
@@ -104,6 +108,9 @@ def flood(coord_address: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[Flood
                 raise ValueError(NAME)
         for number in range(MANY):
             client.lock(f"/leased/{number}{WIDE}").lease("owner").acquire(600)
+        with client.once_per("/periodic", 60) as run:
+            assert run
+            run.record_failure(NAME)
         lease = client.leases.list("lease", with_znodes=False)[0]
         yield Flood(Shell(coord_address), hex(client.session_id), hex(lease.lease_id))
 

@@ -116,7 +116,8 @@ class ClusterHistory:
           required for a queue, partitions, a periodic job, and the registered records of a replicated state.
 
         Returns one `Tenure` for each holder, with its real beginning and end even if they lie outside of the period.
-        Contenders that only waited are left out.
+        Contenders that only waited are left out, and so are the workers of a periodic job that began no run, unless
+        they lost its lock.
         """
         current_zxid, start, end = await self._reader.resolve_period(path, since, until)
         with self._client.session.lineage.pinned(path):

@@ -114,6 +114,9 @@ class Tenure(NamedTuple):
     ended_by: Actor | None
     """Session that ended the tenure; None while it lasts, and after an expiry."""
 
+    failure: str = ""
+    """Reason why the run of a periodic job has failed; "" unless it is known to have failed, and for other kinds."""
+
     @property
     def recipe(self) -> Recipe:
         """The recipe that was held, as its `path` and `kind`."""

@@ -7,25 +7,29 @@ contenders are then replayed and forgotten, so memory does not grow with the num
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
 from coord.admin.history.holders import EphemeralZnode, PastHolder, find_holders
+from coord.admin.history.job_runs import JobRecords, PastRun, is_worker
 from coord.admin.history.pages import Bound, Coverage, HistoryReader, Selection
 from coord.admin.history.results import History, PastChange, Tenure, from_epoch_ms
 from coord.admin.history.scanning import all_paths, scan
 from coord.admin.recognition import KINDS_WITH_CONTENDERS, decode_name, recognize_ephemeral
 from coord_client._operations.pages import read_lease
 from coord_client._runtime.concurrency import for_each
-from coord_protocol.errors import NoLease
+from coord_protocol.errors import NoAuth, NoLease
 from coord_protocol.extensions.history import Actor, DeletionReason, HistoryScope
+from coord_protocol.jobs import OUTCOME
 from coord_protocol.locks import parse_contender
-from coord_protocol.paths import parent_of
+from coord_protocol.paths import join, parent_of
 from coord_protocol.records import EventType
 
 MAX_NAME_BYTES: Final = 4096  # limit for a znode's data, which is read only to get the contender's name
+MAX_RECORD_BYTES: Final = 64 * 1024  # limit for a job's claim or outcome, which has a few hundred bytes
 
 _NO_OWNER: Final = Actor(0, "", "", "")
 """Owner of a persistent znode with the name of a contender. Such a znode blocks its lock, but no client holds it."""
@@ -257,6 +261,23 @@ async def read_tenures(
     reader: HistoryReader, path: str, *, current_zxid: int, since: Bound | None, until: Bound | None, recursive: bool
 ) -> History[Tenure]:
     """Return the result of `ClusterHistory.holders`."""
+    found = await read_holders_and_runs(
+        reader, path, current_zxid=current_zxid, since=since, until=until, recursive=recursive
+    )
+    tenures = [tenure for holder, run in found.items if (tenure := make_tenure_of_run(holder, run))]
+    return History(tenures, found.gap, found.is_filtered, found.zxid)
+
+
+async def read_holders_and_runs(
+    reader: HistoryReader,
+    path: str,
+    *,
+    current_zxid: int,
+    since: Bound | None,
+    until: Bound | None = None,
+    recursive: bool = False,
+) -> History[tuple[PastHolder, PastRun | None]]:
+    """Return the holders in their order, each with the run of a periodic job that it has begun."""
     holders: list[PastHolder] = []
 
     def take_period(period: BusyPeriod) -> None:
@@ -267,6 +288,7 @@ async def read_tenures(
     selection = _select_ephemerals(path, HistoryScope.SUBTREE if recursive else HistoryScope.CHILDREN)
     coverage, newest = await BusyPeriodReader(reader, selection, since=since, take_period=take_period).run(current_zxid)
     holders.sort(key=lambda holder: (holder.grant.zxid if holder.grant else 0, holder.znode.token))
+    runs, is_filtered = await _read_runs(reader, holders, newest)
 
     if until is None:
         zxid = newest
@@ -274,7 +296,39 @@ async def read_tenures(
         zxid = max((holder.grant.zxid for holder in holders if holder.grant), default=0)
     else:
         zxid = until.zxid
-    return History([make_tenure(holder) for holder in holders], *coverage, zxid)
+    items = [(holder, runs.get(holder.znode)) for holder in holders]
+    return History(items, coverage.gap, coverage.is_filtered or is_filtered, zxid)
+
+
+async def _read_runs(
+    reader: HistoryReader, holders: list[PastHolder], newest: int
+) -> tuple[dict[EphemeralZnode, PastRun | None], bool]:
+    """Return the runs of the holders that are workers of a job, and whether ACLs have hidden a job's records."""
+    workers: defaultdict[str, list[PastHolder]] = defaultdict(list)
+    for holder in holders:
+        if is_worker(holder.znode):
+            workers[holder.part.recipe.path].append(holder)
+    runs: dict[EphemeralZnode, PastRun | None] = {}
+    hidden: list[str] = []
+
+    async def read(job: str) -> None:
+        records = JobRecords()
+        since = Bound(min(holder.znode.token for holder in workers[job]) - 1)
+        coverage = Coverage()
+        try:
+            for path in job, join(job, OUTCOME):
+                selection = Selection(path, HistoryScope.ZNODE, max_data_bytes=MAX_RECORD_BYTES)
+                coverage = coverage.merged(await reader.read(selection, records.add, newest=newest, since=since))
+        except NoAuth:
+            coverage = Coverage(is_filtered=True)
+        if coverage.is_filtered:
+            hidden.append(job)
+        else:
+            records.complete_from = 1 + (coverage.gap or since).zxid
+        runs.update((holder.znode, records.find_run(holder)) for holder in workers[job])
+
+    await for_each(workers, read)
+    return runs, bool(hidden)
 
 
 def _period_key(znode: str) -> str:
@@ -318,6 +372,14 @@ def _may_be_released(znode: EphemeralZnode) -> bool:
     deletion = znode.deletion
     is_key = znode.owner.kind == "lease" and parse_contender(znode.path) is None
     return is_key and deletion is not None and deletion.reason == DeletionReason.DELETED
+
+
+def make_tenure_of_run(holder: PastHolder, run: PastRun | None) -> Tenure | None:
+    """Return a holder's tenure with the failure of its run; None for a job's worker that has merely skipped."""
+    tenure = make_tenure(holder)
+    if run is not None:
+        return tenure._replace(failure=run.failure)
+    return tenure if tenure.is_loss or not is_worker(holder.znode) else None
 
 
 def make_tenure(holder: PastHolder) -> Tenure:

@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 import coord
-from coord.admin.jobs import MAX_SEARCHED
+from coord.admin.jobs.search import MAX_SEARCHED
 from coord_client import Create
 from coord_client.sync import connect
 from coord_protocol.jobs import PAUSED_MS, Claim

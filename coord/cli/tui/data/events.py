@@ -104,6 +104,10 @@ def make_tenure_events(tenures: Iterable[Tenure]) -> Iterator[ClusterEvent]:
             loss = ClusterEvent(until_ms, 0, Topic.LOSS, f"{name} lost", why, tenure.path, is_trouble=True)
             lost_parts[loss, tenure.recipe].append(tenure.part)
             continue
+        if tenure.failure:
+            text = f"{name}'s run of {what} failed"
+            yield ClusterEvent(until_ms, order + 1, Topic.FAILURE, text, tenure.failure, tenure.path, is_trouble=True)
+            continue
         if tenure.reason is DeletionReason.EXPIRED:
             text = f"{name}'s lease on {what} expired"
             yield ClusterEvent(until_ms, order + 1, topic, text, "", tenure.path)
@@ -123,6 +127,8 @@ def make_tenure_events(tenures: Iterable[Tenure]) -> Iterator[ClusterEvent]:
 
 def describe_end(tenure: Tenure) -> str:
     """Describe why a tenure has ended, such as "lease revoked by ada"; "" if it lasts."""
+    if tenure.failure and not tenure.is_loss:
+        return f"failed: {tenure.failure}"
     by = "" if tenure.ended_by is None else f" by {format_client(tenure.ended_by)}"
     match tenure.reason:
         case None:

@@ -11,7 +11,8 @@ import msgspec
 import trio
 
 from coord.admin import RecipeKind
-from coord.admin.jobs import JobProblem, JobSearch, read_job
+from coord.admin.jobs.search import JobSearch
+from coord.admin.jobs.status import read_job
 from coord.admin.queues import read_queue
 from coord.admin.quotas import read_quotas
 from coord.admin.recognition import Recipe
@@ -22,6 +23,7 @@ from coord.cli.tui.data.rows import Row, Summary, Trouble
 from coord.cli.tui.data.view import ClusterView
 from coord_client import Client
 from coord_protocol.errors import NoAuth, NoNode
+from coord_protocol.job_health import JobProblem
 from coord_protocol.paths import join
 
 T = TypeVar("T")
@@ -188,6 +190,8 @@ async def _summarize_job(client: Client, path: str, now_ms: int) -> Summary:
     if job is None:
         return Summary()
     trouble = [(JOB_TROUBLE[problem], describe_job_problem(job, problem, now_ms)) for problem in job.problems]
+    if job.why_unchecked and job.plan.why_unreadable:
+        trouble.append((Trouble.JOB_UNCHECKED, f"not checked: {job.why_unchecked}"))
     return Summary(describe_job(job, now_ms), job_trouble=tuple(trouble))
 
 

@@ -82,6 +82,9 @@ class Topic(StrEnum):
     HAND_OVER = "hand-over"
     """A holder has acquired or released something, or its fixed-time lease has expired."""
 
+    FAILURE = "failure"
+    """A run of a periodic job has failed."""
+
     LEADER = "leader"
     """A client has become the leader of an election, has resigned, or its lease as the leader has expired."""
 

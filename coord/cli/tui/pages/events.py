@@ -88,10 +88,10 @@ def _is_recent(view: ClusterView, event: ClusterEvent) -> bool:
 
 
 def _needs_attention(view: ClusterView, event: ClusterEvent) -> bool:
-    """Return True for a recent loss, and for the failure of a member while the cluster still needs a repair."""
+    """Return True for a recent loss or failed run, and for a member's failure while the cluster needs a repair."""
     if event.topic is Topic.MEMBER:
         return event.is_trouble and view.diagnosis is not None
-    return event.topic is Topic.LOSS and _is_recent(view, event)
+    return event.topic in (Topic.LOSS, Topic.FAILURE) and _is_recent(view, event)
 
 
 def _make_columns(view: ClusterView, state: UiState) -> Sequence[Column[ClusterEvent]]:

@@ -64,7 +64,7 @@ class Lane:
             unknown = self.period.find_cell(self.gap.at_ms, width)
             cells[:unknown] = UNKNOWN * unknown
 
-        for tenure in sorted(self.tenures, key=lambda tenure: tenure.is_loss):  # no other tenure may cover a loss
+        for tenure in sorted(self.tenures, key=_has_ended_badly):  # no other tenure may cover a loss
             begin = 0 if tenure.since is None else self.period.find_cell(to_epoch_ms(tenure.since), width)
             end = width
             if tenure.until is not None and to_epoch_ms(tenure.until) < self.period.last_ms:
@@ -72,7 +72,7 @@ class Lane:
             cells[begin:end] = HELD * (end - begin)
             if tenure.since is None:
                 cells[0] = UNKNOWN
-            if tenure.is_loss:
+            if _has_ended_badly(tenure):
                 cells[end - 1] = FAILURE_MARK
         yield make_line(*((mark, MARK_STYLES[mark]) for mark in cells))
 
@@ -94,7 +94,7 @@ class TenureTimeline:
             self._make_columns(),
             self.tenures,
             self.selected,
-            row_style=lambda tenure: TROUBLE if tenure.is_loss else "",
+            row_style=lambda tenure: TROUBLE if _has_ended_badly(tenure) else "",
         )
         height = options.height
         if height is None or height < MIN_HEIGHT_FOR_CHART:
@@ -173,6 +173,10 @@ def _assign_lanes(tenures: Sequence[Tenure], max_lanes: int) -> dict[str, list[T
     others = names[max_lanes - 1 :]
     lanes[f"{len(others)} others"] = [tenure for name in others for tenure in by_name[name]]
     return lanes
+
+
+def _has_ended_badly(tenure: Tenure) -> bool:
+    return tenure.is_loss or bool(tenure.failure)
 
 
 def _format_wait(tenure: Tenure) -> str:

@@ -65,10 +65,10 @@ def history(
 
     With an ITEM of the queue PATH, or with the path of an item, it lists the item's attempts and their errors.
 
-    With --recursive, it lists the losses, the five locks with the longest holds, the five locks with the longest waits,
-    infrequent changes, and the removals of subtrees. Everything else is only counted: the routine work of recipes, the
-    changes of a znode that changed more than 10 times, and the changes below a directory with more than 20 changed
-    children.
+    With --recursive, it lists the losses, the periodic jobs with failed runs, the five locks with the longest holds,
+    the five locks with the longest waits, infrequent changes, and the removals of subtrees. Everything else is only
+    counted: the routine work of recipes, the changes of a znode that changed more than 10 times, and the changes below
+    a directory with more than 20 changed children.
 
     If the result is incomplete, its first lines say so. GAP: the history does not reach back far enough. HIDDEN: ACLs
     hide changes. MORE: --max has left out items. With --json, see `gap`, `is_filtered` and `is_truncated`. Durations

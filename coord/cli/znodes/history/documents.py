@@ -24,6 +24,7 @@ def report_document(query: Query, report: Report) -> dict[str, Any]:
         "since": _format_moment(query.since),
         "until": _format_moment(query.until),
         "losses": [_hold_document(loss.example, report) | {"count": loss.count} for loss in report.losses],
+        "failed_runs": [_hold_document(each.last, report) | {"count": each.count} for each in report.failed_runs],
         "longest_holds": [_hold_document(hold, report) for hold in report.longest_holds],
         "longest_waits": [_wait_document(lock, usage) for lock, usage in report.longest_waits],
         "lock_totals": report.lock_totals._asdict(),
@@ -56,7 +57,7 @@ def _holder_document(holder: Tenure, report: Report) -> dict[str, Any]:
         "from": _format_moment(holder.since),
         "until": _format_moment(holder.until),
         "reason": report.describe_end(holder),
-        "error": end.error if end and end.error else None,
+        "error": end.error if end and end.error else holder.failure or None,
         "ended_by": _actor_document(holder.ended_by),
     }
 

@@ -17,7 +17,16 @@ from coord.admin.history.results import from_epoch_ms
 from coord.admin.history.tenures import BusyPeriodReader
 from coord.admin.recognition import INNER_NAMES, ItemId, Recipe, split_item
 from coord.cli.znodes.history.changes import Removal, is_empty_creation, is_empty_expiry
-from coord.cli.znodes.history.summary import Count, HistorySummary, Hold, LockUsage, Loss, QueueEvents, recognize_change
+from coord.cli.znodes.history.summary import (
+    Count,
+    FailedRuns,
+    HistorySummary,
+    Hold,
+    LockUsage,
+    Loss,
+    QueueEvents,
+    recognize_change,
+)
 from coord_client import Client
 from coord_protocol.errors import NoAuth
 from coord_protocol.extensions.history import HistoryScope
@@ -27,7 +36,7 @@ from coord_protocol.queues import DEAD, ITEMS
 MAX_DATA_BYTES: Final = 64 * 1024  # per value; 1,000 changes of the largest values would take 2 GB
 
 DEFAULT_MAX_ITEMS: Final = 1000  # holders, changes, removals, and events of an item
-DEFAULT_MAX_ROWS: Final = 10  # losses and counts of a subtree, whose summary should fit on a screen
+DEFAULT_MAX_ROWS: Final = 10  # losses, failed jobs and counts of a subtree, whose summary should fit on a screen
 
 
 class Query(NamedTuple):
@@ -81,6 +90,7 @@ class Report:
     counts: Sequence[Count] = ()
     removals: Sequence[Removal] = ()
     losses: Sequence[Loss] = ()
+    failed_runs: Sequence[FailedRuns] = ()
     longest_holds: Sequence[Hold] = ()
     longest_waits: Sequence[tuple[Recipe, LockUsage]] = ()
     lock_totals: LockTotals = field(default_factory=LockTotals)
@@ -95,8 +105,10 @@ class Report:
         """Return why a tenure ended, or None while it lasts.
 
         A consumer releases its claim whether it succeeds or fails, so the item's event is returned instead of
-        "released".
+        "released". So does the worker of a periodic job.
         """
+        if holder.failure and not holder.is_loss:
+            return "failed"
         if holder.kind is RecipeKind.QUEUE and holder.reason is DeletionReason.RELEASED:
             event = self.ends.get(holder.znode)
             return event.kind if event else "ended"
@@ -153,9 +165,10 @@ async def _read_subtree(client: Client, query: Query) -> Report:
     changes = summary.find_rare_changes()
     removals = summary.removal_finder.removals[::-1]
     losses = summary.find_losses()
+    failed_runs = summary.find_failed_runs()
     counts = list(summary.take_counts())
     omitted = _find_omitted(query.max_items, changes=changes, removals=removals)
-    omitted += _find_omitted(query.max_rows, losses=losses, counts=counts)
+    omitted += _find_omitted(query.max_rows, losses=losses, failures=failed_runs, counts=counts)
 
     largest_counts = nlargest(query.max_rows, counts, key=lambda count: sum(count.numbers.values()))
     usages = summary.locks.values()
@@ -166,6 +179,7 @@ async def _read_subtree(client: Client, query: Query) -> Report:
         counts=sorted(largest_counts, key=lambda count: count.recipe),
         removals=removals[-query.max_items :],
         losses=losses[-query.max_rows :],
+        failed_runs=failed_runs[-query.max_rows :],
         longest_holds=summary.find_longest_holds(),
         longest_waits=summary.find_longest_waits(),
         lock_totals=LockTotals(
@@ -236,8 +250,9 @@ async def _read_znode(client: Client, query: Query) -> Report:
 
 
 def _limit_holders(holders: Sequence[Tenure], limit: int) -> list[Tenure]:
-    """Return at most `limit` holders in their order. Losses are kept first, and then the newest holders."""
-    kept = nlargest(limit, range(len(holders)), key=lambda index: (holders[index].is_loss, index))
+    """Return at most `limit` holders in their order. Losses and failures are kept first, and then the newest."""
+    is_trouble = [holder.is_loss or bool(holder.failure) for holder in holders]
+    kept = nlargest(limit, range(len(holders)), key=lambda index: (is_trouble[index], index))
     return [holders[index] for index in sorted(kept)]
 
 

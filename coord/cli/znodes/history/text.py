@@ -17,7 +17,7 @@ from coord.cli.common.tables import PlainTable
 from coord.cli.common.time_options import format_time
 from coord.cli.znodes.history.changes import Removal
 from coord.cli.znodes.history.report import MAX_DATA_BYTES, Report, describe_reason
-from coord.cli.znodes.history.summary import Hold, LockUsage, Loss
+from coord.cli.znodes.history.summary import FailedRuns, Hold, LockUsage, Loss
 from coord_client import EventType
 from coord_protocol.default_flags import strip_default_flags
 from coord_protocol.printable import printable
@@ -33,6 +33,8 @@ def print_report(report: Report, root: str) -> None:
 
     if report.losses:
         _make_loss_table(report.losses).print()
+    if report.failed_runs:
+        _make_failure_table(report.failed_runs).print()
     if report.longest_holds:
         _make_hold_table(report.longest_holds).print()
     if report.longest_waits:
@@ -75,6 +77,17 @@ def _make_loss_table(losses: Sequence[Loss]) -> PlainTable:
             lost += f" and {count(loss.count - 1)} more"
         holder = _format_holder(tenure)
         table.add_row(lost, holder, format_time(tenure.until), duration(loss.example.seconds), _format_end(tenure))
+    return table
+
+
+def _make_failure_table(jobs: Sequence[FailedRuns]) -> PlainTable:
+    table = PlainTable("failed job", "failures", "last worker", "at", "took", "reason")
+    for failed in jobs:
+        tenure, seconds = failed.last
+        assert tenure.until is not None, "a failed run has ended"
+        at = format_time(tenure.until)
+        reason = truncate(tenure.failure, MAX_TEXT_CHARACTERS)
+        table.add_row(tenure.path, count(failed.count), _format_holder(tenure), at, duration(seconds), reason)
     return table
 
 
@@ -139,16 +152,18 @@ def _format_since(tenure: Tenure) -> str:
 
 def _format_end(tenure: Tenure) -> str:
     """Return why a tenure has ended, and which other client has ended it; "" while it lasts."""
+    if tenure.failure and not tenure.is_loss:
+        return f"failed: {truncate(tenure.failure, MAX_TEXT_CHARACTERS)}"
     end = describe_reason(tenure.reason) or ""
     if tenure.ended_by and tenure.reason in (DeletionReason.DELETED, DeletionReason.REVOKED, DeletionReason.TAKEN_OVER):
         end += f" by {_format_actor(tenure.ended_by)}"
-    return end
+    return f"failed: {end}" if tenure.failure else end
 
 
 def _format_result(holder: Tenure, report: Report) -> str:
     """Return why a tenure ended. For a queue item, include the attempt's result and error."""
     event = report.ends.get(holder.znode)
-    if holder.reason is not DeletionReason.RELEASED:
+    if holder.reason is not DeletionReason.RELEASED or holder.failure:
         result = _format_end(holder)
     elif event is not None:
         result = _format_event_kind(event)

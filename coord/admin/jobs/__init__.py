@@ -1,0 +1,8 @@
+"""Periodic jobs, as an operator sees and controls them. Times are Unix milliseconds on the cluster's clock.
+
+schedules  when a job is due; no I/O
+status     the present state of one job
+search     find the jobs of a subtree
+pausing    pause and resume a job
+runs       the past runs of one job, and the ticks that got no run
+"""

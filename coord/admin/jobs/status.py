@@ -1,0 +1,89 @@
+"""The present state of one job, by the rules of `coord_protocol.job_health`."""
+
+from typing import NamedTuple
+
+from coord.admin.jobs.schedules import Plan, decode_note
+from coord_client import Client
+from coord_client.recipes._common.contender import read_first_contender
+from coord_protocol.errors import InvalidRecord, NoNode
+from coord_protocol.job_health import JobProblem, find_last_outcome, find_problems
+from coord_protocol.jobs import CLOCK, LOCK, OUTCOME, Claim, ClockNote, Outcome
+from coord_protocol.paths import join
+
+
+class JobStatus(NamedTuple):
+    """What a job's znodes say at one time."""
+
+    plan: Plan
+    outcome: Outcome
+    """The last run that has ended; for a run without a record, `ended_ms` is the time of the last claim."""
+    running_since_ms: int | None
+    """Time at which the holder has asked for the lock; None if the lock is free."""
+    next_ms: int = 0
+    """Next tick, or the end of the period; 0 if it is unknown, and in a pause."""
+    due_ms: int = 0
+    """Time at which the last claim should be followed by another; 0 if it is unknown, and in a pause."""
+    problems: tuple[JobProblem, ...] = ()
+    why_unchecked: str = ""
+    """Reason why the job may hang or be overdue without such a problem; "" if it was checked, or is paused."""
+
+    @property
+    def claim(self) -> Claim:
+        return self.plan.claim
+
+
+async def read_job(client: Client, path: str, now_ms: int) -> JobStatus | None:
+    """Return the state of the job at `path`, or None if its data is not a job's. Raises `NoNode` and `NoAuth`."""
+    # A run records its outcome as it frees the lock, so the outcome is read after the holder.
+    data, stat = await client.get(path)
+    running_since_ms = await _read_holder_time(client, path)
+    outcome_data, _ = await read_child(client, path, OUTCOME)
+    note = decode_note(*await read_child(client, path, CLOCK))
+    try:
+        claim = Claim.decode(path, data, stat.mtime)
+    except InvalidRecord:
+        return None
+    stored = Outcome.decode(outcome_data) or Outcome()
+    if not data and not stored.ended_ms:
+        return None
+
+    is_over = False
+    if running_since_ms is None and claim.lacks_outcome(stored):
+        last_stat = await client.exists(path)
+        is_over = last_stat is not None and last_stat.mzxid == stat.mzxid
+    outcome = find_last_outcome(claim, stored, is_over=is_over)
+    plan = Plan(claim, note)
+    if claim.is_paused:
+        return JobStatus(plan, outcome, running_since_ms)
+
+    due = plan.find_due()
+    problems = tuple(find_problems(claim, outcome, due, running_since_ms, now_ms))
+    why_unchecked = plan.why_unreadable if any(plan.schedule) else "no worker has stored its schedule"
+    return JobStatus(plan, outcome, running_since_ms, plan.find_next(now_ms), due.due_ms, problems, why_unchecked)
+
+
+async def read_plan(client: Client, path: str) -> tuple[Plan, bytes, int]:
+    """Return a job's plan, with the data and the version of its znode. Raises `NoNode` if `path` is not a job."""
+    clock_data, clock_mtime = await read_child(client, path, CLOCK)
+    try:
+        data, stat = await client.get(path)
+        if data or ClockNote.decode(clock_data) is not None:
+            return Plan(Claim.decode(path, data, stat.mtime), decode_note(clock_data, clock_mtime)), data, stat.version
+    except (NoNode, InvalidRecord):
+        pass
+    raise NoNode(path, "`coord job list` shows the jobs", summary="no such job")
+
+
+async def read_child(client: Client, path: str, name: str) -> tuple[bytes, int]:
+    """Return the data and the `mtime` of a child, which may be missing."""
+    try:
+        data, stat = await client.get(join(path, name))
+    except NoNode:
+        return b"", 0
+    return data, stat.mtime
+
+
+async def _read_holder_time(client: Client, path: str) -> int | None:
+    holder = await read_first_contender(client, join(path, LOCK))
+    stat = None if holder is None else await client.exists(holder.znode)
+    return None if stat is None else stat.ctime

@@ -1,0 +1,190 @@
+"""Pauses of periodic jobs, and their past in `coord job runs`, `coord history` and `coord top`."""
+
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
+
+import pytest
+import trio
+
+from coord.admin import Admin
+from coord.admin.jobs.pausing import set_paused
+from coord.admin.jobs.runs import read_runs
+from coord.cli.tui.data.events import make_tenure_events
+from coord.cli.znodes.history.report import Query, read_report
+from coord_client import LockLost, NoNode, WaitTimeout
+from coord_client.recipes.once import Cron, announce, repeat_now
+from coord_protocol.job_health import NO_OUTCOME, JobProblem
+from coord_protocol.jobs import Due
+from tests.admin.test_jobs import DAY, MINUTE, NIGHTLY, PATH, TICK, Scene, open_scene
+
+DAY_MS = 86_400_000
+
+
+async def list_rows(scene: Scene, limit: int = 20) -> list[tuple[object, ...]]:
+    """Return each row's outcome, and its first and last tick as days after `TICK`."""
+    rows = (await read_runs(scene.operator, PATH, limit)).rows
+    first_ms = TICK.timestamp() * 1000
+    return [
+        (row.outcome, *(round((ms - first_ms) / DAY_MS) for ms in (row.tick_ms, row.last_tick_ms) if ms))
+        for row in rows
+    ]
+
+
+async def wait_briefly(scene: Scene, schedule: str | float = NIGHTLY, timeout: float = 0) -> bool:
+    """Return whether a waiting worker gets a run."""
+    with suppress(WaitTimeout):
+        async with scene.worker.once_per(PATH, schedule, wait=True, timeout=timeout):
+            return True
+    return False
+
+
+async def die_in_run(scene: Scene) -> None:
+    with suppress(LockLost):
+        async with scene.worker.once_per(PATH, NIGHTLY):
+            scene.world.partition({"worker"}, {1})
+            await trio.sleep(10)
+    await trio.sleep(5)
+
+
+async def test_pause_is_no_problem_and_its_ticks_are_dropped() -> None:
+    async with open_scene() as scene:
+        with suppress(KeyError):
+            await scene.run(error=KeyError())
+        await set_paused(scene.operator, PATH, is_paused=True)
+
+        assert await scene.problems_at(TICK + 3 * DAY + MINUTE) == ()
+        assert not await wait_briefly(scene)
+
+        await set_paused(scene.operator, PATH, is_paused=False)
+
+        assert not await wait_briefly(scene)
+        job = await scene.read()
+        assert job.claim.due.due_ms == job.due_ms == (TICK + 4 * DAY).timestamp() * 1000
+        assert await scene.problems_at(TICK + 4 * DAY + 11 * MINUTE) == (JobProblem.FAILED, JobProblem.OVERDUE)
+        assert await wait_briefly(scene)
+        assert await list_rows(scene) == [("failed", 0), ("paused",), ("resumed",), ("succeeded", 4)]
+
+
+@pytest.mark.parametrize("waits", [False, True])
+async def test_resumed_interval_counts_from_the_resume_and_promises_no_more_than_before(waits: bool) -> None:
+    async with open_scene() as scene:
+        await (wait_briefly(scene, 3600) if waits else scene.run(3600))
+        await set_paused(scene.operator, PATH, is_paused=True)
+        await scene.world.jump_clock(TICK + DAY)
+        await set_paused(scene.operator, PATH, is_paused=False)
+
+        assert ((await scene.read()).claim.due != Due()) == waits
+        assert await scene.problems_at(TICK + DAY + 119 * MINUTE) == ()
+        assert await scene.problems_at(TICK + DAY + 121 * MINUTE) == (JobProblem.OVERDUE,)
+
+
+async def test_only_a_job_can_be_paused() -> None:
+    async with open_scene() as scene:
+        await scene.run()
+        await scene.operator.create("/config", b'{"a": 1}')
+
+        for path in "/jobs", "/config", "/missing", f"{PATH}/clock":
+            with pytest.raises(NoNode):
+                await set_paused(scene.operator, path, is_paused=True)
+
+
+@pytest.mark.parametrize("schedule", [Cron(NIGHTLY), DAY.total_seconds() / 2], ids=["cron", "interval"])
+async def test_job_that_has_never_run_becomes_overdue(schedule: Cron | float) -> None:
+    async with open_scene() as scene:
+        await announce(scene.worker, PATH, schedule, waits=False)
+
+        assert await scene.problems_at(TICK + DAY - MINUTE) == ()
+        assert await scene.problems_at(TICK + DAY + 11 * MINUTE) == (JobProblem.OVERDUE,)
+
+
+@pytest.mark.parametrize("earlier", [30 * 86_400, "30 2 10 * *"])
+async def test_first_tick_of_a_changed_schedule_is_owed(earlier: str | float) -> None:
+    first = datetime(2030, 3, 1, 2, 30, tzinfo=UTC)
+    async with open_scene() as scene:
+        await scene.run(earlier)
+        await scene.world.jump_clock(first - 25 * DAY)
+        assert not await wait_briefly(scene, "30 2 1 * *")
+
+        assert (await scene.read()).plan.schedule.cron == "30 2 1 * *"
+        assert await scene.problems_at(first - MINUTE) == ()
+        assert await scene.problems_at(first + 11 * DAY) == (JobProblem.OVERDUE,)
+        await scene.world.jump_clock(first + 32 * DAY)
+        assert await wait_briefly(scene, "30 2 1 * *")
+        assert await list_rows(scene) == [("succeeded", 0), ("missed", 50, 50), ("succeeded", 81)]
+
+
+async def test_each_gap_has_one_row() -> None:
+    async with open_scene() as scene:
+        await scene.run()
+        await scene.world.jump_clock(TICK + 4 * DAY)
+        await scene.run()
+        await scene.world.jump_clock(TICK + 6 * DAY + 30 * MINUTE)
+        await set_paused(scene.operator, PATH, is_paused=True)
+        await set_paused(scene.operator, PATH, is_paused=False)
+        await scene.world.jump_clock(TICK + 9 * DAY + 30 * MINUTE)
+
+        assert await list_rows(scene) == [
+            *[("succeeded", 0), ("missed", 1, 3), ("succeeded", 4)],
+            *[("missed", 5, 6), ("paused",), ("resumed",)],
+            *[("missed", 7, 8), ("overdue", 9)],
+        ]
+
+
+async def test_limit_keeps_the_latest_rows() -> None:
+    async with open_scene() as scene:
+        for day in range(12):
+            await scene.world.jump_clock(TICK + day * DAY + MINUTE)
+            await scene.run()
+
+        assert await list_rows(scene, 2) == [("succeeded", 10), ("succeeded", 11)]
+        assert [(await read_runs(scene.operator, PATH, limit)).is_truncated for limit in (2, 11, 12)] == [1, 1, 0]
+
+
+async def test_runs_show_a_death_a_forced_run_and_a_current_run() -> None:
+    async with open_scene() as scene:
+        await die_in_run(scene)
+        async with repeat_now(scene.operator, PATH, None, max_hold=None, grace_period=0):
+            await trio.sleep(7)
+        await scene.world.jump_clock(TICK + DAY)
+        async with scene.operator.once_per(PATH, NIGHTLY):
+            dead, forced, current = (await read_runs(scene.operator, PATH, 20)).rows
+
+    assert (dead.outcome, dead.worker, dead.reason, dead.is_forced) == ("failed", "worker", NO_OUTCOME, False)
+    assert (forced.outcome, forced.worker, forced.is_forced) == ("succeeded", "operator", True)
+    assert forced.tick_ms == dead.tick_ms
+    assert (forced.ended_ms or 0) - (forced.started_ms or 0) == pytest.approx(7000, abs=100)
+    assert (current.outcome, current.ended_ms) == ("running", None)
+
+
+async def test_history_shows_a_failed_run_and_no_host_that_has_skipped() -> None:
+    async def work(name: str) -> None:
+        client = await scene.world.connect(name)
+        with suppress(WaitTimeout):
+            async with client.once_per(PATH, NIGHTLY, wait=True, timeout=120) as run:
+                runners.append(name)
+                run.record_failure("disk full")
+
+    runners: list[str] = []
+    async with open_scene() as scene:
+        await scene.run()
+        await scene.world.jump_clock(TICK + DAY - timedelta(seconds=30))
+        async with trio.open_nursery() as nursery:
+            for name in "abc":
+                nursery.start_soon(work, name)
+        # This worker gets the lock, and then finds the tick claimed.
+        znode = (await Admin(scene.operator).history.holders(PATH, recursive=True)).items[0].znode
+        late = await scene.operator.create(znode[:-10], b"late", ephemeral=True, sequence=True, make_parents=True)
+        await scene.operator.delete(late)
+
+        tenures = (await Admin(scene.operator).history.holders(PATH, recursive=True)).items
+        own, summary = [
+            await read_report(scene.operator, Query(path, None, None, path == "/", lists_all=False, limit=None))
+            for path in (PATH, "/")
+        ]
+
+    assert [(each.name, each.failure) for each in tenures] == [("worker", ""), (*runners, "disk full")]
+    assert [event.why for event in make_tenure_events(tenures) if event.is_trouble] == ["disk full"]
+    assert [own.describe_end(holder) for holder in own.holders] == ["released", "failed"]
+    assert [(each.last.tenure, each.count) for each in summary.failed_runs] == [(tenures[1], 1)]
+    assert [count.numbers for count in summary.counts] == [{"failed": 1, "succeeded": 1}]
+    assert (summary.lock_totals.acquisitions, summary.lock_totals.gave_up) == (2, 0)
