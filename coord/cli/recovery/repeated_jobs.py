@@ -1,0 +1,47 @@
+"""The warning of `coord restore` about periodic jobs. The new cluster knows no run that began after its saved state."""
+
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+
+from coord.admin.jobs.schedules import Plan, decode_note
+from coord.cli.common.znode_documents import format_local_time
+from coord.core.state.znodes.znode import Znode
+from coord_protocol.errors import InvalidRecord
+from coord_protocol.jobs import CLOCK, Claim, ClockNote
+from coord_protocol.paths import parent_of
+from coord_protocol.printable import printable
+
+
+def warn_of_repeated_jobs(znodes: Mapping[str, Znode], now_ms: int) -> list[str]:
+    """Return the lines that name each job which has become due since its saved claim; none without such a job."""
+    lines = [printable(f"  {path}: {run}") for path, plan in _find_jobs(znodes) if (run := _describe(plan, now_ms))]
+    if not lines:
+        return []
+    return [
+        "warning: these periodic jobs are due in the new cluster, and run again if the old cluster has run them:",
+        *lines,
+        "to drop a tick, run `coord job pause PATH` and `coord job resume PATH` before the job's workers connect",
+    ]
+
+
+def _find_jobs(znodes: Mapping[str, Znode]) -> Iterator[tuple[str, Plan]]:
+    suffix = f"/{CLOCK}"
+    for clock_path in sorted(path for path in znodes if path.endswith(suffix)):
+        path = parent_of(clock_path)
+        job, clock = znodes[path], znodes[clock_path]
+        if job.data and ClockNote.decode(clock.data or b"") is not None:
+            with suppress(InvalidRecord):
+                yield path, Plan(Claim.decode(path, job.data, job.mtime_ms), decode_note(clock.data, clock.mtime_ms))
+
+
+def _describe(plan: Plan, now_ms: int) -> str:
+    """Return the run that a worker would begin at once; "" if there is none."""
+    if plan.claim.is_paused:
+        return ""
+    if plan.why_unreadable or not any(plan.schedule):
+        return f"may be due; not checked: {plan.why_unreadable or 'no worker has stored its schedule'}"
+    if cron := plan.cron:
+        is_due = 0 < plan.find_owed().due_ms <= now_ms
+        return f"the tick at {format_local_time(cron.find_latest(now_ms))}" if is_due else ""
+    is_due = plan.claim.period_start_ms + plan.schedule.interval_ms <= now_ms
+    return "a new period of its interval" if is_due else ""
