@@ -159,3 +159,18 @@ def test_application_lists_and_pauses_its_jobs_and_a_restore_keeps_them(tmp_path
         assert states(shell, *own, "--timeout=60")["/held"] == "paused"
         runs = read_runs(*own)
         assert (runs["runs"], bool(runs["gap"])) == ([], True)
+
+
+def test_runs_says_that_the_history_is_off(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    folder = tmp_path / "cluster"
+    coord("init", *local_hosts(1), "--folder", folder)
+    profile = folder / "operator/profile.toml"
+    monkeypatch.setenv("COORD_HISTORY_MAX_BYTES", "0")
+
+    with serving(folder):
+        assert coord("ls", "/", "--timeout=60", "--profile", profile).code == 0
+        with connect(profile=profile) as client:
+            run_job(client, "/a")
+
+        assert coord("job", "runs", "/a", "--json", "--profile", profile).document["is_history_off"]
+        assert coord("job", "runs", "/a", "--profile", profile).text.startswith("GAP")
