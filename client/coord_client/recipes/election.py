@@ -10,12 +10,8 @@
             if leader is None:
                 break
 
-Fairness: candidates wait in a queue, as for a `Lock` (`coord_protocol.locks`). kazoo's `Election` uses the same layout,
-so its candidates can take part. With `layout="curator"`, the candidates of Curator's `LeaderSelector` can take part.
-
-Loss: if no server answers, the block is cancelled before another candidate can lead, and the `with` statement raises
-`LockLost`. A thread, a paused process or a revoked leader may stop too late, so important writes need the fencing token
-(`coord_client.recipes.holding`).
+Fairness: candidates wait in a queue, as for a `Lock`. kazoo's `Election` uses the same layout, so its candidates can
+take part. With `layout="curator"`, the candidates of Curator's `LeaderSelector` can take part.
 
 `hand_over` has a cost for the candidates that it skips: they lose their positions and rejoin at the end of the queue,
 with one or two round trips each. kazoo and Curator do the same.

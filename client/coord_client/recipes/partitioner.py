@@ -13,24 +13,21 @@ even as the lists allow: with equal lists, they differ by at most one partition.
 partitions as possible move, and the other partitions keep running. Kafka's cooperative sticky assignor does the same
 (KIP-429).
 
-The recipe has these znodes below its path:
-
-    workers/…               the workers, in a queue as for a lock. The first worker writes the assignment
-    lists/…                 JSON: the partitions that a worker lists. The znode is ephemeral, and is never changed
-    assignment              JSON: the partitions of each worker. It stays after the last worker has left
-    owners/<partition>/…    a lock for each partition
-
-Only the locks exclude a second owner. A worker releases a partition when the assignment has moved it, and the next
-owner waits for that release, so a stale or wrong assignment can delay a partition, but cannot give it two owners.
-
-If the session is lost, all functions are cancelled before other workers can get their partitions, and the worker then
-joins again. A thread cannot be cancelled, and stops at its next blocking call to the client.
-
-In a graceful shutdown, a worker leaves the group at once. The next owners are then already waiting at the locks, and
-each partition moves as soon as its own function has ended.
+After a lost session, a worker joins again. In a graceful shutdown, a worker leaves the group at once, and each
+partition moves as soon as its own function has ended.
 
 kazoo's `SetPartitioner` has a different layout, and cannot share a path with this recipe.
 """
+
+# The recipe has these znodes below its path:
+#
+#     workers/…               the workers, in a queue as for a lock. The first worker writes the assignment
+#     lists/…                 JSON: the partitions that a worker lists. The znode is ephemeral, and is never changed
+#     assignment              JSON: the partitions of each worker. It stays after the last worker has left
+#     owners/<partition>/…    a lock for each partition
+#
+# Only the locks exclude a second owner. A worker releases a partition when the assignment has moved it, and the next
+# owner waits for that release, so a stale or wrong assignment can delay a partition, but cannot give it two owners.
 
 import json
 import re

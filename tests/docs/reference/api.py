@@ -1,17 +1,12 @@
 """The summary of the Python API: each entry's signature and first sentence, laid out like a stub file."""
 
-import inspect
-import os
 import re
 import textwrap
 from collections.abc import Iterable, Iterator
-from importlib import import_module
-from pathlib import Path
 from typing import Final
 
 from coord.docs._extensions.api_entries import Entry, read_entry
 from coord.docs._extensions.signatures import Signature, format_variable
-from tests.docs.reader import SITE
 from tests.docs.reference.markdown import listing
 
 WIDTH: Final = 100
@@ -24,11 +19,11 @@ LANGUAGE: Final = "pyi"
 
 
 def summaries(names: Iterable[str]) -> Iterator[str]:
-    """Yield the introduction of each module among `names`, and then the other names in one block for each module."""
+    """Yield the docstring of each module among `names`, and then the other names in one block for each module."""
     blocks: dict[str, list[str]] = {}
     for entry in map(read_entry, names):
         if entry.kind == "module":
-            yield from introduce_module(entry)
+            yield from format_module_doc(entry.doc)
         else:
             module, _, name = entry.name.rpartition(".")
             blocks.setdefault(module, []).append(format_entry(entry, name, WIDTH))
@@ -37,16 +32,10 @@ def summaries(names: Iterable[str]) -> Iterator[str]:
         yield "\n\n".join([f"```{LANGUAGE}\n# Module {module}", *declarations]) + "\n```"
 
 
-def introduce_module(entry: Entry) -> Iterator[str]:
-    """Yield a module's docstring up to the end of its first example or table, and a link to the rest."""
-    found = re.match(r"(.*?)\n\n((?: {4}[^\n]*\n|\n)+)", f"{entry.doc}\n", re.DOTALL)
-    assert found, f"the docstring of {entry.name} has no indented block"
-    yield found[1]
-    yield listing(textwrap.dedent(found[2]).rstrip())
-
-    if found.end() < len(entry.doc):
-        file = Path(os.path.relpath(inspect.getfile(import_module(entry.name)), SITE / "reference"))
-        yield f"The text continues in [`{entry.name}`]({file.as_posix()})."
+def format_module_doc(doc: str) -> Iterator[str]:
+    """Yield a module's docstring as Markdown, in which each indented example or table is a listing."""
+    for number, part in enumerate(re.split(r"\n\n((?: {4}[^\n]*\n|\n)+)", f"{doc}\n")):
+        yield listing(textwrap.dedent(part).rstrip()) if number % 2 else part.rstrip()
 
 
 def first_sentence(doc: str) -> str:
