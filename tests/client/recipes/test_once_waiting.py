@@ -8,7 +8,7 @@ import trio
 from coord_client.recipes.once import Cron
 from coord_client.recipes.once._rules import claim_tick
 from coord_protocol.job_health import find_promised
-from coord_protocol.jobs import ClockNote, Due
+from coord_protocol.jobs import PAUSED_MS, ClockNote, Due
 from coord_protocol.requests import OpCode
 from tests.client.recipes.periodic import DAY, HOUR, NIGHTLY, PATH, SECOND, TICK, call, read_claim, world_at
 
@@ -82,6 +82,24 @@ async def test_waiting_worker_gets_the_tick_of_a_holder_that_dies_before_its_cla
         assert await call(client, wait=True) == TICK
         assert world.now < TICK + 20 * SECOND
         world.heal()
+
+
+async def test_worker_notices_the_end_of_a_pause_in_which_its_session_has_expired():
+    async with world_at(TICK) as (world, client):
+        worker = await world.connect(session_timeout=2)
+        await call(client, 1)
+        claim = await read_claim(client)
+        await client.set(PATH, claim._replace(tick_ms=PAUSED_MS).encode())
+        async with worker.once_per(PATH, 1).running(do_nothing):
+            await trio.sleep(1)
+            world.partition({worker}, {1})
+            await trio.sleep(4)
+            world.heal()
+            await trio.sleep(3)
+            await client.set(PATH, claim.encode())
+            await trio.sleep(1)
+
+            assert (await read_claim(client)).worker == worker.name
 
 
 async def test_worker_whose_clock_is_ahead_claims_no_tick_early():

@@ -15,6 +15,7 @@ import anyio
 from coord_client._checks import Check
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Set
+from coord_client._session.session_state import SessionState
 from coord_client._session.watches import Watch
 from coord_client.recipes.once._cluster_time import estimate_cluster_time
 from coord_client.recipes.once._cron import Cron
@@ -154,6 +155,12 @@ class JobView:
     def wake_at(self, time: float) -> None:
         """End the current wait at a time of the event loop, or when the job has changed, or needs an `update`."""
         self._wait.deadline = -inf if self._record is None else min(time, self._check_at)
+
+    async def wait_for_new_session(self) -> None:
+        """Wait until the client is connected in a later session. The job's watch ends silently with its session."""
+        session = self._client.session
+        while session.lifetime.expiries == self._expiries or session.states.current is not SessionState.CONNECTED:
+            await session.states.wait_changed()
 
     def _on_change(self, event: object) -> None:
         self._record = None
