@@ -65,7 +65,7 @@ from tests.sim.generator.swarm import (
     draw_for_recipes,
     with_workloads,
 )
-from tests.sim.programs import following, leases, locks, once
+from tests.sim.programs import following, leases, locks, once, periodic
 from tests.sim.programs.contention import Contention
 from tests.sim.programs.program import Difference, Program
 from tests.sim.programs.replicated import replicated
@@ -103,6 +103,7 @@ PROGRAMS: dict[str, Callable[[Program], Awaitable[None]]] = {
         *(leases.lease, leases.abandoned_lease),
         locks.mixed_grants,
         locks.partitioner,
+        *(periodic.ticks, periodic.periods),
         *(once.counter, once.mail, once.jobs, tally, rounds, texts, stale_reads, replicated, changes),
         *(following.settings, following.services),
         following.barrier,

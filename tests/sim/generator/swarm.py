@@ -170,6 +170,7 @@ REPLICATING = ("replicated", "changes")
 RECIPES = (
     *("lock", "read_write_lock", "semaphore", "election", "lease", "threads", "counter", "mail", "jobs"),
     *("settings", "services", "barrier", *REPLICATING, "partitioner", "mixed_grants", "abandoned_lease"),
+    *("ticks", "periods"),
 )
 """Workloads of `tests.sim.programs`. Each seed has one of them."""
 

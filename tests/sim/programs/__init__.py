@@ -5,6 +5,7 @@
     leases      fixed-time leases among ordinary holders: a lease excludes other owners, and expires on time
     contention  locks under overload and one fault: a free lock is granted, and holders keep their locks
     once        counters and queues: each addition counts once, and each item is consumed once
+    periodic    periodic jobs: each tick runs once and has a true outcome, in spite of stops and pauses
     following   caches, groups and barriers: no wake-up is lost, and in quiet time each copy equals the tree
     log         each append takes effect once, in one order for all clients
     replicated  updates of records are serializable, and each replica shows the state of one moment

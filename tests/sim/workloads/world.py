@@ -27,6 +27,7 @@ from coord_protocol.requests import (
 )
 from tests.sim.checks.committed import Committed
 from tests.sim.checks.exclusivity import Exclusivity, LeaseBook
+from tests.sim.checks.periodic_jobs import JobChecker
 from tests.sim.checks.serializability import SerialOrder
 from tests.sim.cluster import CheckedCluster
 from tests.sim.consistency.history import OperationHistory
@@ -94,6 +95,9 @@ class WorkloadWorld:
     begins to clear the policy. A read at a lower zxid need not be linearizable."""
 
     effects: defaultdict[str, Effects] = field(default_factory=lambda: defaultdict(Effects))
+    jobs: dict[str, JobChecker] = field(default_factory=dict)
+    """Checkers of the periodic jobs, by path."""
+
     serial_order: SerialOrder = field(init=False)
     steps: int = 0
     """Number of operations on recipes that have succeeded."""

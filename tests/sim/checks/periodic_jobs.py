@@ -1,0 +1,154 @@
+"""Check a periodic job: compare what its workers have done with the claims, pauses and outcomes in the committed log.
+
+A run is identified by the znode with which it holds the job's lock.
+"""
+
+from dataclasses import dataclass, field
+from math import inf
+from typing import Final
+
+from coord.core.state.znodes.znode import Znode
+from coord.testing.sim.violation import Violation
+from coord_protocol.jobs import LOCK, OUTCOME, Claim, Outcome
+from coord_protocol.paths import join, parent_of
+from coord_protocol.records import EventType
+from tests.sim.checks.committed import Change, Committed
+
+ONCE: Final = "no tick or period runs twice"
+NOT_EARLY: Final = "no tick or period runs early"
+PAUSE_HOLDS: Final = "no run is claimed in a pause"
+PAUSE_DROPS: Final = "no tick of a pause runs after it"
+STOP_LOSES_NOTHING: Final = "a graceful stop loses no claimed tick"
+TRUE_SUCCESS: Final = "only finished work is recorded as a success"
+HAS_OUTCOME: Final = "a claim gets an outcome unless a fault prevents it"
+
+
+@dataclass(slots=True)
+class Turn:
+    """One contender for the job's lock, and what it has done as the holder."""
+
+    znode: Znode
+    claim: Claim | None = None
+    has_begun: bool = False
+    is_finished: bool = False
+    """Whether the work has done all its steps."""
+    has_outcome: bool = False
+    has_left: bool = False
+
+
+@dataclass(slots=True)
+class Resumption:
+    """An operator's call that ends a pause, by the highest zxids that were known at its beginning and at its end."""
+
+    begin: int
+    end: float = inf
+
+
+@dataclass(slots=True)
+class JobChecker:
+    path: str
+    committed: Committed
+    record: Claim = field(default_factory=Claim)
+    """Data of the job's znode."""
+    claims: int = 0
+    resumptions: list[Resumption] = field(default_factory=list)
+    _turns: dict[str, Turn] = field(default_factory=dict)
+    _queue: list[str] = field(default_factory=list)
+    """The present contenders, the holder first."""
+    _released: Turn | None = None
+    """The contender that has left last. An outcome is written in the transaction of that release."""
+    _seen: int = 0
+    """Number of committed changes that have been checked."""
+    _latest_ms: int = 0
+    """Highest time of any write. The cluster's clock can jump back."""
+    _ticks: set[int] = field(default_factory=set)
+    _paused_at: int = 0
+    """Zxid of the latest pause."""
+    _dropped_ms: int = 0
+    """Time that the latest pause has certainly reached."""
+
+    def update(self) -> None:
+        """Check the changes that were committed since the last call."""
+        changes = self.committed.changes()
+        for change in changes[self._seen :]:
+            self._seen += 1
+            self._latest_ms = max(self._latest_ms, change.znode.mtime_ms)
+            if change.path == self.path:
+                self._on_record(change)
+            elif change.path == join(self.path, OUTCOME):
+                self._on_outcome(change)
+            elif parent_of(change.path) == join(self.path, LOCK):
+                self._on_contender(change)
+
+    def holder(self) -> Turn | None:
+        self.update()
+        return self._turns[self._queue[0]] if self._queue else None
+
+    def begin_run(self, contender: str, scheduled_ms: int, *, is_forced: bool) -> Turn:
+        """Record that the work of a run begins. Only a forced run needs no claim."""
+        self.update()
+        turn = self._turns[contender]
+        if turn.has_begun or (turn.claim is None and not is_forced):
+            raise Violation(ONCE, f"{contender} runs for {scheduled_ms} without a claim of its own")
+        if turn.claim is not None and turn.claim.schedule.cron and turn.claim.tick_ms != scheduled_ms:
+            raise Violation(ONCE, f"{contender} runs for {scheduled_ms}, but has claimed {turn.claim.tick_ms}")
+        turn.has_begun = True
+        return turn
+
+    def find_claimers(self, session_id: int, since: int) -> list[Turn]:
+        """Return the contenders with a claim that a session has created after the zxid `since`."""
+        self.update()
+        turns = self._turns.values()
+        return [turn for turn in turns if turn.claim and turn.znode.owner == session_id and turn.znode.czxid > since]
+
+    def _on_contender(self, change: Change) -> None:
+        if change.type is EventType.CREATED:
+            self._turns[change.path] = Turn(change.znode)
+            self._queue.append(change.path)
+        elif change.type is EventType.DELETED:
+            self._queue.remove(change.path)
+            self._released = self._turns[change.path]
+            self._released.has_left = True
+
+    def _on_outcome(self, change: Change) -> None:
+        outcome, turn = Outcome.decode(change.znode.data or b""), self._released
+        assert outcome is not None
+        assert turn is not None
+        turn.has_outcome = True
+        if not outcome.failure and not turn.is_finished:
+            work = "has not finished" if turn.has_begun else "has not begun"
+            raise Violation(TRUE_SUCCESS, f"{outcome} is written at {change.zxid}, but the work {work}")
+
+    def _on_record(self, change: Change) -> None:
+        old, new = self.record, Claim.decode(self.path, change.znode.data or b"", change.znode.mtime_ms)
+        self.record = new
+        if (new.last_run, new.worker) != (old.last_run, old.worker) or new.period_start_ms > old.period_start_ms:
+            self._on_claim(old, new, change.zxid)
+        elif new.is_paused and not old.is_paused:
+            self._paused_at = change.zxid
+        elif old.is_paused and not new.is_paused:
+            begins = [call.begin for call in self.resumptions if call.end >= self._paused_at]
+            if not begins:
+                raise Violation(PAUSE_HOLDS, f"{new} ends the pause at {change.zxid}, without an operator")
+            self._dropped_ms = min(map(self.committed.time_of, range(min(begins) + 1, change.zxid + 1)))
+
+    def _on_claim(self, old: Claim, new: Claim, zxid: int) -> None:
+        start_ms, what = new.period_start_ms, f"{new} is written at {zxid}"
+        if old.is_paused:
+            raise Violation(PAUSE_HOLDS, what)
+        if start_ms > self._latest_ms:
+            raise Violation(NOT_EARLY, f"{what}, and the time is {self._latest_ms}")
+        if new.schedule.cron:
+            if start_ms in self._ticks:
+                raise Violation(ONCE, what)
+            if start_ms <= self._dropped_ms:
+                raise Violation(PAUSE_DROPS, f"{what}, after a pause until {self._dropped_ms}")
+            self._ticks.add(start_ms)
+        elif old.last_run and start_ms < old.period_start_ms + new.schedule.interval_ms:
+            raise Violation(ONCE, f"{what}, within the period of {old}")
+
+        turn = self._turns[self._queue[0]] if self._queue else None
+        if turn is None or turn.claim is not None or not (turn.znode.data or b"").startswith(new.worker.encode()):
+            raise Violation(ONCE, f"{what}, but not by a new holder of the lock")
+        turn.claim = new
+        self.claims += 1
