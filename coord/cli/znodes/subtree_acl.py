@@ -10,7 +10,6 @@ ACLs cannot change in a transaction, so the order of the steps makes an interrup
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
-from functools import partial
 from typing import Literal
 
 import click
@@ -34,7 +33,7 @@ Visit = Callable[[str, Acl, Stat], Awaitable[Stat]]  # gets a znode's path, ACL 
 
 @dataclass(slots=True)
 class SubtreeAclChange:
-    """One run of the command. Each step that is refused is repeated as an operator, if this process can be one."""
+    """One run of the command."""
 
     root: str
     acl: Acl
@@ -49,18 +48,25 @@ class SubtreeAclChange:
 
     _inherited: list[set[ACL]] = field(default_factory=list)
     """The ACLs that the root passes on before and after the change."""
+    _root_stat: Stat | None = None
+    """The root's new `Stat`; None until step 3 is done."""
 
     async def run(self, client: Client) -> Stat:
         """Make the change, and return the root's new `Stat`."""
         self.acl = fix_up(self.acl, await self._read_identities(client)) or self.acl  # replaces the scheme `auth`
-        await as_operator(client, self._survey)
-        self.tally.update(0, 2 * self.tally.done)
+        # An operator continues to the end. The refused user may get ACLs with hidden hashes, which match no other ACL.
+        return await as_operator(client, self._finish)
 
-        await as_operator(client, partial(self._change_descendants, is_last_pass=False))
-        stat = await as_operator(client, lambda writer: writer.set_acl(self.root, self.acl, self.version))
-        self.changed += 1
-        await as_operator(client, partial(self._change_descendants, is_last_pass=True))
-        return stat
+    async def _finish(self, client: Client) -> Stat:
+        if self._root_stat is None:
+            self.tally.update(0, 0)
+            await self._survey(client)
+            self.tally.update(0, 2 * self.tally.done)
+            await self._change_descendants(client, is_last_pass=False)
+            self._root_stat = await client.set_acl(self.root, self.acl, self.version)
+            self.changed += 1
+        await self._change_descendants(client, is_last_pass=True)
+        return self._root_stat
 
     async def _read_identities(self, client: Client) -> tuple[Identity, ...]:
         return (*(identity for identity in await client.who_am_i() if identity[0] != "digest"), *self.digests)

@@ -15,7 +15,7 @@ from coord_client import ACL, OPEN_ACL_UNSAFE
 from coord_client.sync import Client, connect
 from tests.cli.commands import Ended, Shell
 from tests.passwords import SUPER_DIGEST
-from tests.servers import serving
+from tests.servers import coord_command, serving
 
 pytestmark = [pytest.mark.ci, pytest.mark.e2e]
 
@@ -128,6 +128,20 @@ def test_operator_on_servers_machine_removes_its_own_identity(tmp_path: Path) ->
         assert set_all(address, NEW, "--version=0").lines == ["1"]
 
         assert acls(client, *TREE) == {(NEW,)}
+
+
+def test_operator_on_servers_machine_changes_znodes_whose_hashes_it_cannot_see(tmp_path: Path) -> None:
+    """Without operator rights, the command can read these ACLs, but cannot recognize them."""
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    public = ACL(1, "world", "anyone")
+    auth = [("digest", "shop:old"), ("digest", "shop:new")]
+    with serving(coord_command(address, tmp_path), address, tmp_path), connect(address, auth=auth) as client:
+        for path in TREE:
+            client.create(path, acl=[OLD, public])
+
+        assert set_all(address, NEW, "world:anyone:r", user="stranger:pw").code == 0
+
+        assert acls(client, *TREE) == {(NEW, public)}
 
 
 def test_run_that_a_quota_stops_halfway_can_be_repeated(address: str, root: Client) -> None:
