@@ -28,13 +28,13 @@ class QuotaListing(NamedTuple):
     """Whether ACLs hide further quotas."""
 
 
-async def read_quotas(client: Client) -> QuotaListing:
-    """Return the quotas at, above and below the client's chroot. Raises `ExtensionUnavailable` on ZooKeeper.
+async def read_quotas(client: Client, path: str = "/") -> QuotaListing:
+    """Return the quotas at, above and below `path`. Raises `ExtensionUnavailable` on ZooKeeper.
 
     This takes one request per 200 quotas. The paths are those on the server, so they include the chroot.
     """
     found: dict[str, QuotaUse] = {}
-    root = client.session.chroot.to_server("/")
+    root = client.session.chroot.to_server(path)
     skip = 0
     is_filtered = False
     while True:

@@ -89,7 +89,7 @@ def set_(cluster: ClusterOptions, *, path: str, replace: bool, **limits: int | N
                     break
 
         with suppress(ExtensionUnavailable):  # ZooKeeper does not limit the overhead
-            for use in (await read_quotas(client)).quotas:
+            for use in (await read_quotas(client, path)).quotas:
                 if use.path == path and (command := await advise_on_overhead(client, use)):
                     click.echo(printable(f"warning: {QUEUE_MAY_STALL}; run `{command}`"), err=True)
 

@@ -8,6 +8,7 @@ import pytest
 from coord.core.frontend.handlers.quotas import MAX_PAGE_QUOTAS
 from coord_client import ACL, QuotaExceeded
 from coord_client.sync import connect
+from coord_protocol.extensions.quotas import ReadQuotasResponse
 from tests.cli.commands import Shell
 from tests.servers import SERVER_KINDS
 
@@ -65,6 +66,26 @@ def test_list_has_the_quotas_of_all_pages(coord_address: str) -> None:
             client.create(f"/zookeeper/quota{path}/zookeeper_limits", b"count=5,bytes=-1", make_parents=True)
 
     assert [row["path"] for row in Shell(coord_address).ask("quota", "list", "--json").document] == paths
+
+
+def test_set_reads_no_unrelated_quotas(coord_address: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Thousands of them would use up the command's timeout after its write."""
+    ask = Shell(coord_address).ask
+    for path in "/mine", "/theirs":
+        ask("put", "--if-absent", path)
+    ask("quota", "set", "/theirs", "--max-znodes=9")
+    received: set[str] = set()
+    decode = ReadQuotasResponse.decode
+
+    def note_paths(data: bytes) -> ReadQuotasResponse:
+        page = decode(data)
+        received.update(record.path for record in page.quotas)
+        return page
+
+    monkeypatch.setattr(ReadQuotasResponse, "decode", note_paths)
+
+    assert ask("quota", "set", "/mine", "--max-znodes=9").code == 0
+    assert received == {"/mine"}
 
 
 def team_acl(size: int) -> list[ACL]:
