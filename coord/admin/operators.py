@@ -80,9 +80,12 @@ def _may_use_socket(session: Session) -> bool:
 
     An application's session never qualifies, so that the application has the same rights on every machine.
     """
+    return session.may_use_operator_socket and not is_application(session)
+
+
+def is_application(session: Session) -> bool:
     answer = session.handshake.answer
-    is_application = bool(answer and answer.server and answer.server.application)
-    return session.may_use_operator_socket and not is_application
+    return bool(answer and answer.server and answer.server.application)
 
 
 async def _connect_as_operator(refused: Session, stack: AsyncExitStack) -> Session | None:

@@ -4,8 +4,10 @@ import shlex
 from contextlib import suppress
 from typing import Final, NamedTuple
 
+from coord.admin.operators import is_application
 from coord.admin.requests import call_extension
 from coord.core.state.znodes.acl import OPEN, inherit
+from coord.core.state.znodes.applications import record_of
 from coord.core.state.znodes.quotas import MAX_LIMIT, OVERHEAD_BYTES_PER_ZNODE, Quota, QuotaUse
 from coord.core.state.znodes.sizes import Size, count_overhead
 from coord_client import Client
@@ -64,12 +66,16 @@ async def advise_on_overhead(client: Client, use: QuotaUse) -> str | None:
 
     chroot = client.session.chroot
     path = chroot.to_client(use.path) if is_within(use.path, chroot.to_server("/")) else "/"
-    acl = OPEN
+    acl = passed_on = OPEN
     with suppress(NoAuth, NoNode):
         entries, _ = await client.get_acl(path)
-        acl = inherit(tuple(entries))
-    average = used.overhead_bytes // max(used.znodes, 1)  # shows the ACLs further down
-    per_znode = max(count_overhead("/" * PATH_LENGTH, acl), average)
+        acl = tuple(entries)
+        # The znodes of an application inherit nothing.
+        if not is_application(client.session) and not await client.exists(record_of(use.path.split("/")[1])):
+            passed_on = inherit(acl)
+    below_root = used.overhead_bytes - count_overhead(use.path, acl)
+    average = below_root // max(used.znodes - 1, 1)  # shows the ACLs further down
+    per_znode = max(count_overhead("/" * PATH_LENGTH, passed_on), average)
 
     fitting = quota.max_overhead_bytes // per_znode
     if per_znode <= OVERHEAD_BYTES_PER_ZNODE or 0 <= quota.hard_znodes < fitting:

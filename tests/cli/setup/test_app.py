@@ -100,6 +100,19 @@ def test_doctor_names_a_full_quota_and_its_first_remedy_raises_it(folder: Path) 
     assert findings(profile) == []
 
 
+def test_long_acl_of_an_applications_root_causes_no_warning_about_its_quota(folder: Path) -> None:
+    """The application's znodes do not inherit that ACL."""
+    (profile,) = app(folder, "add", "crowded").lines
+    entries = (f"sasl:user{number}:r" for number in range(40))
+    assert as_operator(folder, "acl", "set", "/crowded", "app:crowded:cdrwa", *entries).code == 0
+
+    changed = as_operator(folder, "quota", "set", "/crowded", "--max-znodes=1000000")
+
+    assert (changed.code, changed.stderr) == (0, "")
+    findings = coord("doctor", "--json", "--profile", profile).document["findings"]
+    assert [each["verdict"] for each in findings if each["check"].startswith("quota")] == ["ok"]
+
+
 def test_application_sees_only_its_own_quota(folder: Path) -> None:
     (profile,) = app(folder, "add", "mine", "--max-znodes=4").lines
     app(folder, "add", "theirs")
