@@ -14,7 +14,7 @@ from coord.core.replica.inputs import Input
 from coord.platform.clock import monotonic
 from coord.platform.descriptors import is_reserved_descriptor, max_file_descriptors
 from coord.platform.poll import is_readable
-from coord.platform.sockets import accept, limit_unsent, peek_arrival, send_without_delay, user_of_peer
+from coord.platform.sockets import accept, limit_unsent, measure_wait, send_without_delay, user_of_peer
 from coord.server.network.clients import ClientSockets
 from coord.server.network.operator_socket import PEER_ADDRESS, may_operate
 from coord.server.network.sockets import elapsed_as_bytes
@@ -151,11 +151,9 @@ class _Listener:
 
     def _is_stale_handshake(self, sock: socket.socket) -> bool:
         """Return whether a new connection has sent a plain handshake, and its client has given up or soon will."""
-        arrival = None if self._tls_setting else peek_arrival(sock)
         # A handshake begins with its length, whose first byte is 0. Four-letter words and TLS begin with other bytes.
-        if arrival is None or arrival.first_byte != b"\0":
-            return False
-        return arrival.is_closed or (arrival.waited > MAX_QUEUE_WAIT and is_readable(self.socket))
+        waited = 0.0 if self._tls_setting else measure_wait(sock, first_byte=b"\0")
+        return waited == math.inf or (waited > MAX_QUEUE_WAIT and is_readable(self.socket))
 
     def _accept_operator(self, sock: socket.socket) -> None:
         user = user_of_peer(sock)
