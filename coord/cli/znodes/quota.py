@@ -41,6 +41,7 @@ COLUMNS: Final = (
     "overhead",
     "max_overhead",
 )
+LIMIT_NAMES: Final = "warn_znodes", "warn_bytes", "max_znodes", "max_bytes"  # in the order of the fields of `Quota`
 NO_LIMIT: Final = -1  # ZooKeeper's value for a limit that is not set
 NO_USAGE: Final = b"count=0,bytes=0"  # data of a new stats znode, which the server replaces
 SYSTEM_ACL: Final = OPEN_ACL_UNSAFE  # with this ACL, a system znode inherits the ACL of its parent
@@ -165,13 +166,7 @@ async def _write_limits(client: Client, directory: str, limits: Mapping[str, int
         changes.append(Create(limits_path, format_limits(**limits), acl=SYSTEM_ACL))
     elif keeps_others:
         data, stat = await client.get(limits_path)
-        old = parse_quota(data)
-        earlier = {
-            "warn_znodes": old.znodes,
-            "warn_bytes": old.data_bytes,
-            "max_znodes": old.hard_znodes,
-            "max_bytes": old.hard_data_bytes,
-        }
+        earlier = dict(zip(LIMIT_NAMES, parse_quota(data), strict=True))
         changes.append(Set(limits_path, format_limits(**{**earlier, **limits}), version=stat.version))
     else:
         changes.append(Set(limits_path, format_limits(**limits)))
