@@ -2,7 +2,7 @@
 
 import shlex
 from collections.abc import Collection, Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
@@ -46,6 +46,15 @@ class AclScan:
 
     has_open_past: bool = False
     """Whether the root is closed, and the history reaches back to a time when the root was open."""
+
+    @contextmanager
+    def reading(self, path: str) -> Iterator[None]:
+        """Note a refusal of the block's read, and ignore a znode that was deleted."""
+        try:
+            with suppress(NoNode):
+                yield
+        except NoAuth:
+            self.refused.add(path)
 
 
 async def check_acls(cluster: ClusterOptions, is_trial: bool) -> list[Finding]:
@@ -111,29 +120,17 @@ async def _scan_children_of_root(client: Client, scan: AclScan) -> None:
 
 async def _read_acl(client: Client, scan: AclScan, path: str) -> None:
     """Record in `scan` if the znode is open, or if its ACL cannot be read."""
-    try:
+    with scan.reading(path):
         acl, _ = await client.get_acl(path)
-    except NoNode:
-        return
-    except NoAuth:
-        scan.refused.add(path)
-        return
-
-    entry = open_entry(acl)
-    if entry is not None:
-        scan.open_entries[path] = entry
+        if entry := open_entry(acl):
+            scan.open_entries[path] = entry
 
 
 async def _collect_children(client: Client, scan: AclScan, children: list[str], path: str) -> None:
     """Append the paths of the znode's children to `children`, or record in `scan` that they cannot be read."""
-    try:
+    with scan.reading(path):
         names = await client.get_children(path, in_pages=True)
-    except NoNode:
-        return
-    except NoAuth:
-        scan.refused.add(path)
-        return
-    children.extend(join(path, name) for name in names)
+        children.extend(join(path, name) for name in names)
 
 
 async def _was_root_open(client: Client) -> bool:
