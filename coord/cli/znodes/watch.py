@@ -1,7 +1,6 @@
 """`coord watch`: print the changes of a znode or a subtree as they happen, or run a command for each."""
 
 import json
-import os
 import signal
 import time
 from collections.abc import Awaitable, Callable
@@ -23,7 +22,7 @@ from coord.cli.common.znode_documents import data_document, format_iso_time, for
 from coord.cli.common.znode_paths import path_argument, path_variable
 from coord.platform import IS_UNIX
 from coord.platform.environment import read_caller_environment
-from coord.platform.process import with_descendants
+from coord.platform.process import signal_all, with_descendants
 from coord_client import Client, SessionState, Znode
 from coord_protocol.default_flags import strip_default_flags
 from coord_protocol.errors import NoNode
@@ -245,21 +244,11 @@ async def _stop_command(process: trio.Process) -> None:
         process.kill()
         return
 
-    running = _signal_all(with_descendants(process.pid), signal.SIGTERM)
+    running = signal_all(with_descendants(process.pid), signal.SIGTERM)
     # trio cancels this function when the command has ended, but a descendant may outlive the command.
     with trio.CancelScope(deadline=trio.current_time() + KILL_AFTER, shield=True):
-        while running := _signal_all(running, 0):
+        while running := signal_all(running, 0):
             await trio.sleep(STOP_POLL)
 
     survivors = [descendant for pid in running for descendant in with_descendants(pid)]
-    _signal_all(survivors, signal.SIGKILL)
-
-
-def _signal_all(pids: list[int], number: int) -> list[int]:
-    """Send a signal to processes, and return the processes that it has reached. Signal 0 has no effect on them."""
-    reached = []
-    for pid in pids:
-        with suppress(ProcessLookupError, PermissionError):
-            os.kill(pid, number)
-            reached.append(pid)
-    return reached
+    signal_all(survivors, signal.SIGKILL)
