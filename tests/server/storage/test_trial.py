@@ -14,6 +14,8 @@ def change(files: Files) -> dict[str, list[bytes]]:
         files.write("old", 2, b"abcd")
         files.grow("old", 14)
         files.write("old", 5, b"uvwxyz")
+        files.write("old", 0, b"z")
+        files.write("partly", 3, b"ab")
         files.rename("old", "renamed")
         files.create("old", 4)
         files.write("old", 1, b"n")
@@ -23,7 +25,7 @@ def change(files: Files) -> dict[str, list[bytes]]:
 
 
 def test_trial_reads_what_a_real_change_would_leave(tmp_path: Path) -> None:
-    original = {"lock": b"", "old": b"0123456789", "removed": b"x"}
+    original = {"lock": b"", "old": b"0123456789", "partly": b"0123456789", "removed": b"x"}
     for name, data in original.items():
         (tmp_path / name).write_bytes(data)
 
