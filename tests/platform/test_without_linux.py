@@ -35,6 +35,7 @@ from anyio.abc import SocketAttribute
 
 # On Linux, the event loops themselves need Unix.
 anyio.run(anyio.sleep, 0)
+import trio
 socket.socketpair = functools.partial(socket.socketpair, socket.AF_UNIX)
 
 address, fence, *missing = sys.argv[1:]
