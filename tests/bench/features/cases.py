@@ -60,6 +60,7 @@ CASES: Final = {
     "commands/export": Case("`export` of {} znodes", 1000, _EXPORT, _RECORDS),
     "commands/import": Case("`import` of {} znodes", 1000, "coord import previous /copy", (*_RECORDS, _EXPORT)),
     "commands/backup": Case("`backup` of {} znodes", 10_000, "coord backup backup", _RECORDS),
+    "commands/cron": Case("`cron` with one tick of {} lines", 100, "coord cron previous", ("write_crontab",)),
     "top/once": Case("`top --once` with {} leases", 1000, "coord top --once", _LEASES),
     "top/json": Case("`top --json` with {} leases", 1000, "coord top --json", _LEASES),
     "top/live": Case(f"{LIVE_SECONDS:g} s of `top` with {{}} leases", 1000, LIVE_TOP, _LEASES),

@@ -7,6 +7,7 @@ of another checkout can run it. A workload's CPU time is that of its `measured` 
 import asyncio
 import atexit
 import inspect
+import os
 import re
 import sys
 import threading
@@ -55,6 +56,14 @@ async def create_records(client: Client, size: int) -> None:
 async def put_items(client: Client, size: int) -> None:
     for first in range(0, size, BATCH):
         await client.queue(PATH).put_all([b"job"] * min(BATCH, size - first))
+
+
+async def write_crontab(client: Client, size: int) -> None:
+    """Write lines that share a tick, which is soon after the start of `coord cron`. The last run stops that process."""
+    second = int(time.time() + 3 + size / 100) % 60
+    command = f"echo >> begun; test $(wc -l < begun) -lt {size} || kill $MEASURED_PID"
+    lines = [f"# coord: {path} --seconds {second}\n* * * * * {command}\n" for path in list_paths(size)]
+    sys.stdout.writelines([f"CRON_TZ=UTC\nHOME={os.getcwd()}\n", *lines])
 
 
 async def acquire_leases(client: Client, size: int) -> None:
@@ -283,6 +292,7 @@ def main(result: str, servers: str, size: str, name: str, *arguments: str) -> No
     if name == "coord":
         from coord.cli import main as run_command
 
+        os.environ["MEASURED_PID"] = str(os.getpid())
         sys.argv = [name, *arguments, "--servers", servers]
         run_command()
     elif inspect.iscoroutinefunction(workload := globals()[name]):

@@ -31,14 +31,16 @@ def local_hosts(count: int) -> list[str]:
 
 
 @contextmanager
-def serving(folder: Path) -> Iterator[None]:
-    """Run all members of a cluster's folder. The scope may begin before they are ready."""
+def serving(folder: Path) -> Iterator[dict[str, subprocess.Popen[bytes]]]:
+    """Run all members of a cluster's folder, and yield them by their folders' names. They may not be ready yet."""
+    members = {}
     with ExitStack() as stack:
         for config in folder.glob("member-*/coord.toml"):
             log = stack.enter_context(folder.with_name(f"{config.parent.name}.log").open("ab"))
             command = [sys.executable, "-m", "coord", "serve", "--config", str(config)]
-            stack.callback(stack.enter_context(subprocess.Popen(command, stderr=log)).kill)
-        yield
+            member = members[config.parent.name] = stack.enter_context(subprocess.Popen(command, stderr=log))
+            stack.callback(member.kill)
+        yield members
 
 
 def contents(folder: Path) -> dict[str, bytes]:

@@ -72,3 +72,25 @@ def test_volume_of_zookeeper_is_served_only_after_the_printed_import(host: Host)
     host.run(f"{docker_run} -d coord")
 
     assert host.run("coord get /old --timeout 60") == "kept"
+
+
+@pytest.mark.parametrize("command", ["coord cron", "--entrypoint coord coord cron"], ids=["below tini", "process 1"])
+def test_crontab_is_reloaded_reaps_orphans_and_stops_gracefully(host: Host, command: str) -> None:
+    crontab = host.directory / "crontab"
+    crontab.write_text("# coord: /orphan --seconds *\n* * * * * setsid -f sleep 1\n")
+    crontab.chmod(0o644)
+    host.run("docker run -d --name server -p 2181:2181 coord")
+    options = '--network container:server --no-healthcheck -v "$PWD/crontab:/etc/crontab.coord:ro"'
+    host.run(f"docker run -d --name cron {options} {command} /etc/crontab.coord")
+    host.until("test $(docker logs cron 2>&1 | grep -c succeeded) -ge 3")
+
+    crontab.write_text("# coord: /long --seconds *\n* * * * * sleep 5; echo finished\n")
+    host.run("docker kill --signal HUP cron")
+    host.until("docker logs cron 2>&1 | grep '/long: .* started'")
+    host.until("states=$(docker exec cron sh -c 'grep -h ^State /proc/[0-9]*/status'); ! grep zombie <<< $states")
+    host.run("docker stop cron")
+
+    assert host.run("docker wait cron") == "0"
+    log = host.run("docker logs cron")
+    assert len(re.findall("/long: .* started", log)) == len(re.findall("(?m)^finished", log))
+    assert "failed after" not in log

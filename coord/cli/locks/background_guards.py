@@ -1,0 +1,58 @@
+"""Guards for commands that may overlap and need no terminal: the client side of `coord.cli.locks.guard_source`."""
+
+import socket
+import subprocess
+import sys
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
+from typing import Final
+
+import trio
+
+from coord.cli.common.exit_codes import ExitCode, Failure
+from coord.cli.locks.guard_source import GuardRequest
+from coord.cli.locks.guarded_command import GuardedCommand
+from coord.platform.environment import read_caller_environment
+
+_PROGRAM: Final = "import sys; sys.path[:] = sys.argv[1:]; from coord.cli.locks.guard_source import serve; serve()"
+
+
+class BackgroundGuards:
+    """Starts a guard for each run, at any time."""
+
+    def __init__(self, link: socket.socket) -> None:
+        link.setblocking(False)
+        self._link = link
+        self._sending = trio.Lock()
+
+    @classmethod
+    @contextmanager
+    def start_source(cls) -> Iterator["BackgroundGuards"]:
+        """Start the process that forks the guards, and wait until it is ready. Raises `Failure`."""
+        own_end, source_end = socket.socketpair()
+        with source_end:
+            source = subprocess.Popen(
+                [sys.executable, "-P", "-c", _PROGRAM, *sys.path],
+                stdin=source_end.fileno(),
+                env=read_caller_environment(),
+                start_new_session=True,
+            )
+        with source, own_end:  # the source ends because its socket is closed
+            if not own_end.recv(1):
+                raise Failure("the process that starts the commands has failed", ExitCode.CANNOT_RUN)
+            yield cls(own_end)
+
+    async def wait_for_death(self) -> None:
+        """Wait until the source was killed. The current runs continue, but no further run can start."""
+        await trio.lowlevel.wait_readable(self._link)
+
+    @asynccontextmanager
+    async def start_guard(self, request: GuardRequest) -> AsyncIterator[GuardedCommand]:
+        """Start the guard of one run. Raises `GuardDied` and `OSError`."""
+        own_end, guard_end = socket.socketpair()
+        with own_end:
+            with guard_end:
+                async with self._sending:
+                    await trio.lowlevel.wait_writable(self._link)
+                    socket.send_fds(self._link, [b"."], [guard_end.fileno()])
+            yield await GuardedCommand.greet_guard(own_end, request)
