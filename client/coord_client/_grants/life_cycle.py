@@ -126,19 +126,14 @@ class LifeCycle:
         return self.cancelled_by_stop_at != inf
 
     def phase(self, now: float) -> GrantPhase:
-        end = self._find_end(now)
+        end = self.find_end(now)
         if end is not None:
             return end.phase
         return GrantPhase.HELD if self.grace_ends_at == inf else GrantPhase.STOPPING
 
-    def end_reason(self, now: float) -> str | None:
-        """Return why the grant has ended; None while it is valid."""
-        end = self._find_end(now)
-        return None if end is None else end.reason
-
     def loss_reason(self, now: float) -> str | None:
         """Return why the grant is lost; None while it is valid, and after a release."""
-        end = self._find_end(now)
+        end = self.find_end(now)
         return None if end is None or end is _RELEASED else end.reason
 
     def outdate_readings(self) -> None:
@@ -153,14 +148,14 @@ class LifeCycle:
 
     def confirm(self, until: float, now: float) -> None:
         """Extend the grant. A late confirmation does not undo a loss, as the work may have been cancelled by then."""
-        self._end = self._find_end(now)
+        self._end = self.find_end(now)
         if self._end is None:
             self.confirmed_until = until
         self.outdate_readings()
 
     def limit_hold(self, until: float, now: float) -> None:
         """Set `hold_ends_at`. A late call does not undo a loss."""
-        if self._find_end(now) is None:
+        if self.find_end(now) is None:
             is_earlier = until < self.hold_ends_at
             self.hold_ends_at = until
             if is_earlier:
@@ -185,7 +180,7 @@ class LifeCycle:
         self.stop_cleanup_ends_at = now
 
     def release(self, now: float) -> None:
-        self._end = self._find_end(now) or _RELEASED
+        self._end = self.find_end(now) or _RELEASED
         self.outdate_readings()
 
     def lose(self, reason: str, now: float) -> None:
@@ -193,15 +188,16 @@ class LifeCycle:
 
         After a pause of this process, the consequences of an expiry, such as a deleted znode, may be reported first.
         """
-        self._end = self._find_end(now) or _End(GrantPhase.LOST, reason)
+        self._end = self.find_end(now) or _End(GrantPhase.LOST, reason)
         self.outdate_readings()
 
-    def record_due_loss(self, now: float) -> None:
-        """Record a loss whose time has come."""
-        self._end = self._find_end(now)
+    def record_due_loss(self, now: float) -> bool:
+        """Record a loss whose time has come. Return whether the grant has ended."""
+        self._end = self.find_end(now)
         self.outdate_readings()
+        return self._end is not None
 
-    def _find_end(self, now: float) -> _End | None:
+    def find_end(self, now: float) -> _End | None:
         """Return the recorded end, or else the loss that is due at `now`; None while the grant is valid."""
         if self._end is not None:
             return self._end

@@ -48,7 +48,16 @@ class GrantStatement:
             while self._opened:
                 grant, block = self._opened.pop()
                 try:
-                    if await _leave_block(grant, block, outcome):
+                    if outcome is not None:
+                        if outcome is grant.earlier_error:  # the block has raised it again, so it is the work's error
+                            grant.earlier_error = None
+                        report_interruption(outcome, [grant])
+                    if grant.life.is_cancelled_by_stop:  # the cleanup of the block's tasks needs a valid grant too
+                        await block.wait_for_cleanup()
+                except BaseException as replacement:
+                    outcome = replacement
+                try:
+                    if _close_block(grant, block, outcome):
                         outcome = None
                 except BaseException as replacement:
                     outcome = replacement
@@ -61,22 +70,6 @@ class GrantStatement:
             return outcome is not error
         finally:
             del outcome  # its traceback refers to this frame
-
-
-async def _leave_block(grant: GrantState, block: Block, error: BaseException | None) -> bool:
-    """Close a block whose code has ended with `error`. Return whether that error is swallowed."""
-    try:
-        if error is not None:
-            if error is grant.earlier_error:  # the block has raised it again, so it is an error of the work
-                grant.earlier_error = None
-            report_interruption(error, [grant])
-        if grant.life.is_cancelled_by_stop:  # the cleanup of the block's tasks needs a valid grant too
-            await block.wait_for_cleanup()
-    except BaseException as replacement:
-        if _close_block(grant, block, replacement):
-            return True
-        raise
-    return _close_block(grant, block, error)
 
 
 def _close_block(grant: GrantState, block: Block, error: BaseException | None) -> bool:

@@ -9,6 +9,7 @@ from coord_client._runtime.event_loop import Event
 from coord_client._session.watches import Watch
 from coord_protocol.errors import CoordError
 from coord_protocol.frames import REPLY_HEADER, REQUEST_HEADER
+from coord_protocol.locks import LockStatusResponse
 from coord_protocol.numbering import WriteNumber
 from coord_protocol.requests import OpCode
 
@@ -94,6 +95,7 @@ class Request:
         "is_repeatable",
         "is_sent_ahead",
         "is_session_bound",
+        "lock_status",
         "number",
         "opcode",
         "path",
@@ -139,6 +141,7 @@ class Request:
         self.zxid = 0
         self.err = 0
         self.frame = b""
+        self.lock_status: LockStatusResponse | None = None  # `frame`, if `WatchRegistration` has decoded it
 
     @property
     def size(self) -> int:

@@ -9,7 +9,6 @@ removal, and its answer is ignored: the watch may have fired in the meantime.
 """
 
 from collections.abc import Iterable
-from contextlib import suppress
 from typing import Final
 
 from coord_client._session.request import ANSWER_OFFSET, Request, RequestState
@@ -76,28 +75,27 @@ class WatchRegistration:
                 self._watches.arm(WatchKind.EXIST, request.path, watch)
             return
 
+        try:
+            self._arm(request, watch)
+        except MarshallingError:  # the caller decodes the answer too, and gets this error
+            return
+
+    def _arm(self, request: Request, watch: Watch) -> None:
         match request.opcode:
+            case OpCode.CONTEND | OpCode.LOCK_STATUS:
+                status = request.lock_status = LockStatusResponse.decode(request.frame, ANSWER_OFFSET)
+                if not status.has_given_up:
+                    self._watches.arm_for_own_znode(status.path(request.path), watch)
             case OpCode.READ_CHANGES:
                 self._watches.arm_for_connection(EventType.HISTORY_GREW, request.path, watch)
             case OpCode.CLAIM:
-                self._on_claimed(request, watch)
-            case OpCode.CONTEND | OpCode.LOCK_STATUS:
-                with suppress(MarshallingError):  # the caller decodes the answer too, and gets this error
-                    status = LockStatusResponse.decode(request.frame, ANSWER_OFFSET)
-                    if not status.has_given_up:
-                        self._watches.arm_for_own_znode(status.path(request.path), watch)
+                claim = ClaimResponse.decode(request.frame, ANSWER_OFFSET)
+                if claim.is_watched and claim.path:  # the request got an item
+                    self._watches.arm_for_own_znode(claim.path, watch)
+                elif claim.is_watched:
+                    self._watches.arm_for_connection(EventType.ITEM_FREE, request.path, watch)
             case _:
                 self._watches.arm(_KINDS[request.opcode], request.path, watch)
-
-    def _on_claimed(self, request: Request, watch: Watch) -> None:
-        with suppress(MarshallingError):  # the caller decodes the answer too, and gets this error
-            claim = ClaimResponse.decode(request.frame, ANSWER_OFFSET)
-            if not claim.is_watched:
-                return
-            if claim.path:  # the request got an item
-                self._watches.arm_for_own_znode(claim.path, watch)
-            else:
-                self._watches.arm_for_connection(EventType.ITEM_FREE, request.path, watch)
 
     def on_disconnected(self, last_zxid: int) -> None:
         """Record the end of a connection, on which the client has seen the state `last_zxid`."""

@@ -11,12 +11,14 @@ from types import TracebackType
 from typing import Any, Final, TypeVar
 
 import anyio
+import anyio.lowlevel
 
 from coord_client._backends.on_asyncio.block import AsyncioBlock, find_asyncio_blocks
 from coord_client._backends.on_asyncio.checks import check_tasks_and_futures
 from coord_client._backends.on_asyncio.internals import Task, find_waiters
 from coord_client._backends.on_asyncio.loop_hooks import get_hooks
 from coord_client._backends.on_asyncio.own_task import call_in_own_task
+from coord_client._backends.on_asyncio.work import WorkIndex
 from coord_client._grants.block import Block
 from coord_client._grants.context import current_blocks, is_acting_for_thread, outside_of_blocks
 from coord_client._grants.grant import GrantState
@@ -34,6 +36,13 @@ class AsyncioBackend:
     def __init__(self) -> None:
         self.clock = Clock(self._set_alarm)
         self._loop = asyncio.get_running_loop()
+        # Each function of anyio first searches for the running library. The three searches were 2.6 % of a lock.
+        # anyio does not promise `backend_class`, so its modules, which have the same names, stand in for it.
+        token = anyio.lowlevel.current_token()
+        self.checkpoint_if_cancelled = getattr(token, "backend_class", anyio.lowlevel).checkpoint_if_cancelled
+        self._find_deadline: Callable[[], float] = getattr(token, "backend_class", anyio).current_effective_deadline
+        self._scope_class = type(anyio.CancelScope())
+        self.current_task: Callable[[], object] = partial(asyncio.current_task, self._loop)
         self._alarm: asyncio.Handle | None = None
         self._top_task: Task | None = None
         self._is_for_threads = is_acting_for_thread()
@@ -47,13 +56,14 @@ class AsyncioBackend:
 
     def find_effective_deadline(self) -> float:
         task = asyncio.current_task(self._loop)
-        return -inf if task is not None and task.cancelling() else anyio.current_effective_deadline()
+        return -inf if task is not None and task.cancelling() else self._find_deadline()
 
     def new_shield(self, deadline: float) -> "_Shield":
-        return _Shield(self.clock, deadline)
+        return _Shield(self._scope_class(shield=True), self.clock, deadline)
 
     def open_block(self, grant: GrantState, *, tracks_work: bool = True) -> Block:
-        return AsyncioBlock(grant, get_hooks(self._loop).new_index() if tracks_work else None)
+        work = WorkIndex(self._loop, get_hooks(self._loop).find_anyio_calls) if tracks_work else None
+        return AsyncioBlock(grant, work)
 
     async def call_work(self, work: Callable[[A], Awaitable[T]], argument: A) -> T:
         return await call_in_own_task(work, argument)
@@ -96,8 +106,8 @@ class _Shield:
 
     __slots__ = ("_clock", "_deadline", "_postponements", "_scope", "_timer")
 
-    def __init__(self, clock: Clock, deadline: float) -> None:
-        self._scope = anyio.CancelScope(shield=True)
+    def __init__(self, scope: anyio.CancelScope, clock: Clock, deadline: float) -> None:
+        self._scope = scope
         self._clock = clock
         self._deadline = deadline
         self._postponements: ExitStack | None = None

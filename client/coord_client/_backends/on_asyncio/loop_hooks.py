@@ -49,10 +49,7 @@ class LoopHooks:
         self._create_task: Callable[..., Task] = loop.create_task
         self._run_in_executor: Callable[..., Future] = loop.run_in_executor
 
-    def new_index(self) -> WorkIndex:
-        return WorkIndex(self._loop, self._find_anyio_calls)
-
-    def _find_anyio_calls(self, index: WorkIndex) -> list[object]:
+    def find_anyio_calls(self, index: WorkIndex) -> list[object]:
         """Return the functions that a block has left running in `anyio.to_thread`, which uses no executor."""
         return self._anyio_threads.find_abandoned_calls(lambda context: index in _find_indexes(context))
 

@@ -223,7 +223,7 @@ class Lockable(Generic[H]):
 
     async def __aenter__(self) -> H:
         """Acquire the grant for the block. Raises the errors of `acquire`."""
-        owner = identify_block_owner()
+        owner = identify_block_owner(self._client.session.backend)
         held = await self._acquire(self.timeout)
         held._block_owner = owner
         self._open_blocks.setdefault(owner, []).append(held)
@@ -233,10 +233,11 @@ class Lockable(Generic[H]):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> bool | None:
-        if self._client.session.loop.is_inherited:
+        session = self._client.session
+        if session.loop.is_inherited:
             return await self._leave_inherited_block(error)
-        self._client.session.require_own_loop()
-        owner = identify_block_owner()
+        session.require_own_loop()
+        owner = identify_block_owner(session.backend)
         if owner in self._open_blocks:
             held = self._open_blocks[owner][-1]  # the blocks of one generator or task are nested
         else:  # an `AsyncExitStack` or a wrapper has entered the block in another task
@@ -342,9 +343,10 @@ class Lockable(Generic[H]):
 
     async def _prepare_contender(self, timeout: float | None) -> OwnContender:
         """Check that the caller may ask for the grant, and return a contender that has not joined the queue yet."""
-        self._client.session.require_own_loop()
+        session = self._client.session
+        session.require_own_loop()  # which lets any loop use a closed client
         require_free_permit(self._client, self.path, self._name_format.permits, timeout)
-        await raise_if_cancelled()  # a cancelled caller must not create a znode
+        await raise_if_cancelled(None if session.is_closed else session.backend)  # a cancelled caller creates no znode
         if self._name_format.permits == 1:  # another permit or reader may be a mere step of the work
             record_lock_request(self.path)
         return OwnContender(self._client, self.path, self._name_format, self.name)
