@@ -13,8 +13,7 @@ from coord.core.frontend.inputs import ConnectionId
 from coord.core.replica.inputs import Input
 from coord.platform.clock import monotonic
 from coord.platform.descriptors import is_reserved_descriptor, max_file_descriptors
-from coord.platform.poll import is_readable
-from coord.platform.sockets import accept, limit_unsent, measure_wait, send_without_delay, user_of_peer
+from coord.platform.sockets import accept, count_queued, limit_unsent, measure_wait, send_without_delay, user_of_peer
 from coord.server.network.clients import ClientSockets
 from coord.server.network.operator_socket import PEER_ADDRESS, may_operate
 from coord.server.network.sockets import elapsed_as_bytes
@@ -28,7 +27,8 @@ MAX_STALE = 1024
 """Number of stale handshakes that are closed at once. Closing is cheap, and must outpace the clients' new attempts."""
 
 MAX_QUEUE_WAIT = 1.0
-"""Seconds in the kernel's queue after which a handshake is stale, if further connections wait behind it."""
+"""Seconds in the kernel's queue after which a handshake is stale, if `MAX_ACCEPTED` connections wait behind it. A
+shorter queue is served in one turn, and zkCli would lose its first command with its connection."""
 
 MAX_KERNEL_UNSENT_BYTES = 256 * 1024
 """Unsent output that the kernel buffers for a client. By default the kernel buffers up to 4 MB for each client that
@@ -153,7 +153,7 @@ class _Listener:
         """Return whether a new connection has sent a plain handshake, and its client has given up or soon will."""
         # A handshake begins with its length, whose first byte is 0. Four-letter words and TLS begin with other bytes.
         waited = 0.0 if self._tls_setting else measure_wait(sock, first_byte=b"\0")
-        return waited == math.inf or (waited > MAX_QUEUE_WAIT and is_readable(self.socket))
+        return waited == math.inf or (waited > MAX_QUEUE_WAIT and count_queued(self.socket) >= MAX_ACCEPTED)
 
     def _accept_operator(self, sock: socket.socket) -> None:
         user = user_of_peer(sock)

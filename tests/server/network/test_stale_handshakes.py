@@ -50,14 +50,16 @@ async def test_handshake_of_a_client_that_has_given_up_is_not_served(clients: Ex
         assert await one.gather() == []
 
 
-async def test_lone_handshake_is_served_however_long_it_has_waited(
+async def test_short_queue_is_served_however_long_it_has_waited(
     clients: ExitStack, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with listening_hub() as one:
-        queue(one, clients, FIRST_REQUEST + b"lone")
+        for name in b"a", b"b":
+            queue(one, clients, FIRST_REQUEST + name)
+        queue(one, clients, b"ruok")
         exceed_the_wait(monkeypatch)
 
-        assert served(await one.gather()) == [b"lone"]
+        assert served(await one.gather()) == [b"a", b"b"]
 
 
 async def test_old_handshakes_make_way_for_the_connection_behind_them(
@@ -76,6 +78,7 @@ async def test_old_handshakes_make_way_for_the_connection_behind_them(
 
 async def test_recent_handshakes_are_all_served(clients: ExitStack, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(acceptor, "MAX_QUEUE_WAIT", 15.0)  # a busy machine may pause this test
+    monkeypatch.setattr(acceptor, "count_queued", lambda listener: 1000)
     async with listening_hub() as one:
         for name in b"a", b"b", b"c":
             queue(one, clients, FIRST_REQUEST + name)
@@ -87,6 +90,7 @@ async def test_recent_handshakes_are_all_served(clients: ExitStack, monkeypatch:
 async def test_other_connections_are_served_after_a_long_wait(
     clients: ExitStack, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
+    monkeypatch.setattr(acceptor, "count_queued", lambda listener: 1000)
     async with listening_hub() as one:
         word, half_closed = queue(one, clients, b"ruok"), queue(one, clients, b"ruok")
         half_closed.shutdown(socket.SHUT_WR)
@@ -107,6 +111,7 @@ async def test_old_handshakes_are_served_if_the_kernel_does_not_report_their_age
     clients: ExitStack, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delattr(socket, "TCP_INFO")
+    monkeypatch.setattr(acceptor, "count_queued", lambda listener: 1000)
     async with listening_hub() as one:
         for name in b"a", b"b":
             queue(one, clients, FIRST_REQUEST + name)
