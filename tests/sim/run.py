@@ -28,6 +28,7 @@ import trio
 from coord.core.features.crdt import exchange
 from coord.core.frontend.turn.command_queue import CommandQueue
 from coord.core.raft.types import Integrity, MemberId
+from coord.core.replica.snapshots.installer import REFUSAL_PAUSE
 from coord.core.state.log.commands import CannotApply
 from coord.core.state.sessions.leases import EndReason
 from coord.core.state.znodes.znode import Znode
@@ -516,9 +517,9 @@ class Simulation:
     async def _wait_for_commands(self) -> None:
         # Later commands do not count: with keep-alives, the queues may never be empty at the same time.
         last = {queue: queue.applied + len(queue.receivers) for queue in self._command_queues()}
-        await self._wait(
-            "every command is applied", SETTLE_WITHIN, lambda: self._has_applied(last), self._describe_members
-        )
+        # A member whose full disk has refused a snapshot just before the healing accepts the next one after a pause.
+        limit = SETTLE_WITHIN + (REFUSAL_PAUSE if "ContentRefused" in self.trace.marks else 0)
+        await self._wait("every command is applied", limit, lambda: self._has_applied(last), self._describe_members)
 
     async def _fall_silent(self) -> None:
         # A member whose last slow write is still in progress may hold commands of clients that have left long ago.
