@@ -10,6 +10,7 @@ from coord_client import WaitTimeout
 from coord_client.recipes.once import Cron, PeriodicJob, announce, repeat_now
 from coord_client.recipes.once._rules import claim_tick, decide
 from coord_protocol.jobs import PAUSED_MS, Claim
+from coord_protocol.requests import OpCode
 from tests.client.recipes.periodic import DAY, HOUR, NIGHTLY, PATH, SECOND, TICK, call, read_claim, world_at
 
 HOURLY = "30 * * * *"
@@ -189,3 +190,24 @@ async def test_plain_lock_on_the_path_holds_a_run_back(schedule):
         assert await call(client, schedule, timeout=4) is None
         assert await call(client, schedule, wait=True)
         assert TICK + 18 * SECOND <= world.now < TICK + 19 * SECOND
+
+
+@pytest.mark.parametrize("wait", [False, True])
+async def test_outage_just_before_the_claim_counts_towards_max_late(wait, monkeypatch, caplog):
+    async with world_at(TICK - SECOND) as (world, client), trio.open_nursery() as nursery:
+        send = client.session.call
+
+        async def resume():
+            await trio.sleep(3)
+            world.resume(1)
+
+        def stall_at_outcome(request, *arguments, **options):
+            if request.opcode == OpCode.GET_DATA and request.path == f"{PATH}/outcome":
+                world.pause(1)
+                nursery.start_soon(resume)
+            return send(request, *arguments, **options)
+
+        monkeypatch.setattr(client.session, "call", stall_at_outcome)
+
+        assert await (wait_briefly if wait else call)(client, max_late=2) is None
+    assert sum("max_late" in message for message in caplog.messages) == 1
