@@ -2,6 +2,7 @@
 
 from contextlib import suppress
 from datetime import timedelta
+from functools import partial
 
 import pytest
 import trio
@@ -211,3 +212,14 @@ async def test_outage_just_before_the_claim_counts_towards_max_late(wait, monkey
 
         assert await (wait_briefly if wait else call)(client, max_late=2) is None
     assert sum("max_late" in message for message in caplog.messages) == 1
+
+
+async def test_standby_warns_once_if_the_lock_becomes_free_just_after_the_next_tick(caplog):
+    async with world_at(TICK - 4 * SECOND) as (world, client), trio.open_nursery() as nursery:
+        standby = await world.connect()
+        world.delay(standby, 0.1)
+        async with client.lock(f"{PATH}/lock"):
+            nursery.start_soon(partial(call, standby, "*/10 * * * * *", wait=True))
+            await trio.sleep((TICK - world.now).total_seconds() + 10.15)
+
+    assert sum("still held the lock" in message for message in caplog.messages) == 1
