@@ -5,7 +5,7 @@ from contextlib import AsyncExitStack
 import pytest
 import trio
 
-from coord_client.recipes.once import Cron
+from coord_client.recipes.once import Cron, repeat_now
 from coord_client.recipes.once._rules import claim_tick
 from coord_protocol.job_health import find_promised
 from coord_protocol.jobs import PAUSED_MS, ClockNote, Due
@@ -135,3 +135,19 @@ async def test_only_a_waiting_interval_promises_a_run(wait):
         await call(client, 60, wait=wait)
 
         assert bool((await read_claim(client)).due.due_ms) == wait
+
+
+async def test_forced_run_writes_nothing_while_it_waits_for_the_lock():
+    async def force(client):
+        async with repeat_now(client, PATH, None, max_hold=None, grace_period=0):
+            pass
+
+    async with world_at(TICK) as (world, client), trio.open_nursery() as nursery:
+        operator = await world.connect()
+        async with client.once_per(PATH, 3600):
+            nursery.start_soon(force, operator)
+            await trio.sleep(1)
+            before = await client.exists(f"{PATH}/clock")
+            await trio.sleep(130)
+
+            assert await client.exists(f"{PATH}/clock") == before

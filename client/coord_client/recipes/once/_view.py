@@ -225,7 +225,7 @@ class JobView:
     async def _lacks_note(self, claim: Claim) -> bool:
         """Return whether this call must write its note. It leaves the note of another new schedule alone."""
         own = self._build_note(claim)
-        if own == ClockNote():
+        if own == ClockNote() or not any(self.schedule):
             return False
         stored = await self.read_note() or ClockNote()
         return stored.due < own.due if stored.schedule == own.schedule else not any(stored.schedule)
