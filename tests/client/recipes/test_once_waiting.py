@@ -151,3 +151,13 @@ async def test_forced_run_writes_nothing_while_it_waits_for_the_lock():
             await trio.sleep(130)
 
             assert await client.exists(f"{PATH}/clock") == before
+
+
+async def test_waiting_worker_notes_its_schedule_again_when_a_newer_one_is_withdrawn():
+    async with world_at(TICK - 2 * SECOND) as (_, client), client.once_per(PATH, NIGHTLY).running(do_nothing):
+        await trio.sleep(5)
+        assert await call(client, "* * * * *", wait=True) == TICK + 60 * SECOND
+        await trio.sleep(190)
+
+        note = ClockNote.decode((await client.get(f"{PATH}/clock")).data)
+        assert find_promised(await read_claim(client), note).due_ms == (TICK + DAY).timestamp() * 1000

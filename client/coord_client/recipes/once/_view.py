@@ -118,6 +118,8 @@ class JobView:
             lag_ms = (reading.to_loop_time(estimate.now_ms) - estimate.read_at) * 1000
             if lag_ms > MAX_DRIFT_MS or estimate.now_ms < self._written_ms - MAX_DRIFT_MS:
                 return None
+            if claim.schedule != self.schedule and 0 < claim.due.overdue_ms < now_ms:
+                self._has_seen_own_schedule = False  # the schedule that has replaced this call's was withdrawn
         if (has_changed or is_check_due) and await self._lacks_note(claim):
             return None
         return reading
@@ -228,4 +230,6 @@ class JobView:
         if own == ClockNote() or not any(self.schedule):
             return False
         stored = await self.read_note() or ClockNote()
-        return stored.due < own.due if stored.schedule == own.schedule else not any(stored.schedule)
+        if stored.schedule == own.schedule:
+            return stored.due < own.due
+        return stored.schedule in (Schedule(), claim.schedule)  # a note outlasts its schedule's first claim
