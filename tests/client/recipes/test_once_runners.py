@@ -9,7 +9,7 @@ import anyio
 import pytest
 import trio
 
-from coord_client import InvalidRecord, Run, WaitTimeout, stop_on_signals
+from coord_client import InvalidRecord, OperationTimeout, Run, WaitTimeout, stop_on_signals
 from coord_client.sync import connect
 from coord_protocol.jobs import Outcome
 from coord_protocol.requests import OpCode
@@ -190,3 +190,14 @@ async def test_tick_of_a_cancelled_claim_has_failed():
 
         assert scope.cancelled_caught
         assert (await read_outcome(client)).failure == "interrupted"
+
+
+async def test_timeout_of_run_also_ends_an_outage():
+    async def work(run):
+        raise AssertionError
+
+    async with world_at(TICK) as (world, client):
+        world.partition({client}, {1})
+        with trio.fail_after(10), pytest.raises(OperationTimeout):
+            await client.once_per(PATH, 60, timeout=3).run(work)
+        world.heal()

@@ -24,6 +24,7 @@ from coord_client.recipes.once._run import Run, begin_run, noting_end
 from coord_client.recipes.once._ticks import TickCall
 from coord_client.recipes.once._worker import Attempt, Worker
 from coord_protocol.arguments import require_optional_seconds, require_seconds, require_type
+from coord_protocol.errors import OperationTimeout
 from coord_protocol.paths import validate_path
 
 MIN_INTERVAL: Final = 0.01  # seconds; the cluster's clock counts milliseconds
@@ -89,6 +90,7 @@ class PeriodicJob(CheckedScope[R_co]):
         Raises:
 
         - `WaitTimeout`: this worker got no run within the job's `timeout`.
+        - `OperationTimeout`: the job's `timeout` has passed, and no server answers.
         - `InvalidRecord`: the path holds other data than a job's.
         - `ClientClosed`: the client was closed, or its graceful shutdown is over.
         """
@@ -127,7 +129,7 @@ class PeriodicJob(CheckedScope[R_co]):
             except LoggedFailure:
                 continue
             except (Exception, anyio.get_cancelled_exc_class()) as error:
-                if is_own_cancellation(error):
+                if is_own_cancellation(error) or (isinstance(error, OperationTimeout) and not has_begun):
                     raise
                 if await runner.pause_after_loss(error):
                     continue
