@@ -9,7 +9,7 @@ import anyio
 import pytest
 import trio
 
-from coord_client import InvalidRecord, OperationTimeout, Run, WaitTimeout, stop_on_signals
+from coord_client import ConnectionLost, InvalidRecord, OperationTimeout, Run, WaitTimeout, stop_on_signals
 from coord_client.sync import connect
 from coord_protocol.jobs import Outcome
 from coord_protocol.requests import OpCode
@@ -201,3 +201,16 @@ async def test_timeout_of_run_also_ends_an_outage():
         with trio.fail_after(10), pytest.raises(OperationTimeout):
             await client.once_per(PATH, 60, timeout=3).run(work)
         world.heal()
+
+
+async def test_run_that_fails_with_a_lost_connection_delays_no_later_run(caplog):
+    runs = []
+
+    async def fail(run):
+        runs.append(run)
+        raise ConnectionLost("another cluster is down")
+
+    async with world_at(TICK) as (_, client), client.once_per(PATH, 0.2).running(fail):
+        await trio.sleep(1.9)
+
+    assert len(runs) == len(caplog.records) == 10

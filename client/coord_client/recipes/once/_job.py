@@ -15,7 +15,14 @@ from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.logs import log
 from coord_client._runtime.misuse import CheckedScope, made_by, record_use
 from coord_client.recipes._common.background import in_background, in_foreground
-from coord_client.recipes._common.runner import LoggedFailure, Runner, is_own_cancellation, require_async, takes_work
+from coord_client.recipes._common.runner import (
+    LoggedFailure,
+    Runner,
+    is_only_loss,
+    is_own_cancellation,
+    require_async,
+    takes_work,
+)
 from coord_client.recipes.holding import hold
 from coord_client.recipes.holding._requirements import require_max_hold
 from coord_client.recipes.once._cron import Cron
@@ -131,6 +138,9 @@ class PeriodicJob(CheckedScope[R_co]):
             except (Exception, anyio.get_cancelled_exc_class()) as error:
                 if is_own_cancellation(error) or (isinstance(error, OperationTimeout) and not has_begun):
                     raise
+                if has_begun and is_only_loss(error) and find_ended_block() is None:
+                    log.warning("%s: the run has failed with %r", self.path, error)  # its tick does not run again
+                    continue
                 if await runner.pause_after_loss(error):
                     continue
                 if not has_begun or self._client.session.is_closed or find_ended_block() is not None:
