@@ -161,3 +161,14 @@ async def test_waiting_worker_notes_its_schedule_again_when_a_newer_one_is_withd
 
         note = ClockNote.decode((await client.get(f"{PATH}/clock")).data)
         assert find_promised(await read_claim(client), note).due_ms == (TICK + DAY).timestamp() * 1000
+
+
+async def test_waiting_worker_lets_its_job_be_deleted_with_the_parent():
+    async with world_at(TICK - HOUR) as (_, client), client.once_per(PATH, NIGHTLY).running(do_nothing):
+        await trio.sleep(1)
+        for path in f"{PATH}/clock", PATH, "/jobs":
+            await client.delete(path)
+            await trio.sleep(0.1)
+        await trio.sleep(61)
+
+        assert (await read_claim(client)).schedule.cron == NIGHTLY

@@ -16,14 +16,14 @@ from coord_client._checks import Check
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Set
 from coord_client._session.session_state import SessionState
-from coord_client._session.watches import Watch
+from coord_client._session.watches import Watch, WatchEvent
 from coord_client.recipes.once._cluster_time import estimate_cluster_time
 from coord_client.recipes.once._cron import Cron
 from coord_client.recipes.once._rules import find_due_period, find_due_tick, find_used
 from coord_protocol.errors import BadVersion, NoNode
 from coord_protocol.jobs import CLOCK, Claim, ClockNote, Due, Schedule
 from coord_protocol.paths import join
-from coord_protocol.records import Stat
+from coord_protocol.records import EventType, Stat
 
 CHECK_INTERVAL: Final = 60.0  # seconds between two comparisons of the clocks
 MAX_DRIFT_MS: Final = 1000  # by which the clocks may differ before the call reads the exact time
@@ -164,8 +164,10 @@ class JobView:
         while session.lifetime.expiries == self._expiries or session.states.current is not SessionState.CONNECTED:
             await session.states.wait_changed()
 
-    def _on_change(self, event: object) -> None:
+    def _on_change(self, event: WatchEvent) -> None:
         self._record = None
+        if event.type is EventType.DELETED:  # creating the job again at once would fail the deletion of its parent
+            return
         if self._wait.deadline != inf:  # a slow request for the lock must not be interrupted again and again
             self._wait.cancel()
 
