@@ -203,9 +203,12 @@ async def test_member_of_a_removed_ca_loses_its_links(
 
     async with (
         serving(build_settings(1, kept)) as address,
-        serving(build_settings(2, kept)),
+        serving(build_settings(2, kept)) as other_address,
         serving(build_settings(3, removed)),
     ):
+        for each in address, other_address:  # founding the cluster needs all three members
+            async with connect(each) as client:
+                await client.put("/founded", b"")
         await until(lambda: caplog.text.count("linked to member") >= 6)
         caplog.clear()
 
