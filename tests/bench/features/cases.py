@@ -54,6 +54,7 @@ CASES: Final = {
     "threads/watch": Case("follow {} changes", 3000, "watch_changes_in_thread", _RECORDS),
     "commands/leases": Case("`lease list` of {} leases", 1000, "coord lease list", _LEASES),
     "commands/queue": Case("`queue list` of {} items", 3000, f"coord queue list {PATH}", _ITEMS),
+    "commands/jobs": Case("`job list` of {} periodic jobs", 100, "coord job list", ("run_periodic_jobs",)),
     "commands/ls": Case("`ls --long` of {} znodes", 1000, f"coord ls --long {PATH}", _RECORDS),
     "commands/watch": Case("`watch` of {} changes", 1000, f"coord watch -r --after 0 -n {{}} {PATH}", _RECORDS),
     "commands/history": Case("`history -r` of {} locks", 300, f"coord history -r {PATH}", ("hold_locks",)),

@@ -66,6 +66,14 @@ async def write_crontab(client: Client, size: int) -> None:
     sys.stdout.writelines([f"CRON_TZ=UTC\nHOME={os.getcwd()}\n", *lines])
 
 
+async def run_periodic_jobs(client: Client, size: int) -> None:
+    async def run(path: str) -> None:
+        async with client.once_per(path, 3600):
+            pass
+
+    await for_each(list_paths(size), run)
+
+
 async def acquire_leases(client: Client, size: int) -> None:
     async def acquire(path: str) -> None:
         await client.lock(path).lease(f"owner of {path}").acquire(ttl=3600)
