@@ -15,7 +15,7 @@ from coord_client import LockLost, NoNode, WaitTimeout
 from coord_client.recipes.once import Cron, announce, repeat_now
 from coord_protocol.job_health import NO_OUTCOME, JobProblem
 from coord_protocol.jobs import Due
-from tests.admin.test_jobs import DAY, MINUTE, NIGHTLY, PATH, TICK, Scene, open_scene
+from tests.admin.job_scene import DAY, MINUTE, NIGHTLY, PATH, TICK, Scene, open_scene
 
 DAY_MS = 86_400_000
 

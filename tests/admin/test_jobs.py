@@ -1,55 +1,20 @@
 """The outcomes that periodic jobs record, the problems that the tools derive from them, and the search for jobs."""
 
 import json
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
-from datetime import UTC, datetime, timedelta
+from contextlib import suppress
 
 import pytest
 import trio
 
-import coord
 from coord.admin.jobs.search import JobSearch
-from coord.admin.jobs.status import JobStatus, read_job
+from coord.admin.jobs.status import JobStatus
 from coord.admin.recognition import Recipe, RecipeKind, recognize_persistent
-from coord_client import Client, Create, LockLost, WaitTimeout
+from coord_client import Create, LockLost, WaitTimeout
 from coord_client._profiles.values import parse_acl
 from coord_client.recipes.once import repeat_now
 from coord_protocol.job_health import JobProblem
 from coord_protocol.records import EventType
-
-PATH = "/jobs/report"
-NIGHTLY = "30 2 * * *"
-TICK = datetime(2030, 1, 10, 2, 30, tzinfo=UTC)
-MINUTE, DAY = timedelta(minutes=1), timedelta(days=1)
-
-
-class Scene:
-    def __init__(self, world: coord.SimulatedWorld, worker: Client, operator: Client) -> None:
-        self.world = world
-        self.worker = worker
-        self.operator = operator
-
-    async def read(self) -> JobStatus:
-        job = await read_job(self.operator, PATH, round(self.world.now.timestamp() * 1000))
-        assert job is not None
-        return job
-
-    async def problems_at(self, time: datetime) -> tuple[JobProblem, ...]:
-        await self.world.jump_clock(time)
-        return (await self.read()).problems
-
-    async def run(self, schedule: str | float = NIGHTLY, error: BaseException | None = None) -> None:
-        async with self.worker.once_per(PATH, schedule) as run:
-            assert run
-            if error:
-                raise error
-
-
-@asynccontextmanager
-async def open_scene() -> AsyncIterator[Scene]:
-    async with coord.simulated(servers=1, start=TICK) as world:
-        yield Scene(world, await world.connect("worker", session_timeout=4), await world.connect("operator"))
+from tests.admin.job_scene import DAY, MINUTE, NIGHTLY, PATH, TICK, open_scene
 
 
 async def test_failure_keeps_the_last_success_until_a_forced_run_succeeds() -> None:

@@ -75,7 +75,7 @@ WITHOUT_LISTS: Final = {
     *("restore", "admin migrate", "admin skip"),  # they read files
     *("init", "renew", "app add", "app rekey", "app remove", "app list"),  # they need the folder of a cluster
     *("member add", "member remove", "member replace", "member move", "member transfer"),  # they read the status
-    *("shell", "watch", "lock", "elect", "once"),  # they use the paths of their user's application
+    *("shell", "watch", "lock", "elect", "once", "cron"),  # they use the paths of their user's application
 }
 
 

@@ -2,8 +2,6 @@
 
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
-from dataclasses import dataclass
 from functools import partialmethod
 from pathlib import Path
 
@@ -12,13 +10,10 @@ import pytest
 from coord.admin.four_letter_words import ask, monitor
 from coord.cli.common import znode_paths
 from coord.cli.common.cluster import ClusterOptions
-from coord.server.configuration.settings import Settings, TlsSettings
 from coord.server.security.validity import DAY
-from coord.testing.local.embedded import Embedding
-from coord.testing.local.ports import free_ports
-from coord_protocol.address import Address
-from tests.certificates import Authority, CertFiles
+from tests.certificates import Authority
 from tests.cli.commands import TEST_TIMEOUT, Shell, all_commands
+from tests.cli.tls_server import Secured, serving
 
 pytestmark = [pytest.mark.ci, pytest.mark.e2e]
 
@@ -33,6 +28,7 @@ WITHOUT_CLUSTER = {
         "app list",
     ),  # they take all TLS files from the cluster's folder
     *("restore", "admin migrate", "admin skip", "acl digest"),
+    "cron",  # it never ends, and `test_cron.py` runs it with mutual TLS
 }
 ARGUMENTS = {
     "admin erase-history": "--yes",
@@ -65,33 +61,6 @@ ARGUMENTS = {
     "admin bench": "--sessions 2 --keys 2 --duration 0.1 --warmup 0",
 }
 """Arguments of the commands that need more than a path."""
-
-
-@dataclass(frozen=True)
-class Secured:
-    """A server that accepts only TLS with client certificates."""
-
-    shell: Shell
-    authority: Authority
-    cert_files: CertFiles
-
-    @property
-    def options(self) -> list[str]:
-        return [
-            f"--tls-ca={self.authority.pem}",
-            f"--tls-cert={self.cert_files.cert}",
-            f"--tls-key={self.cert_files.key}",
-        ]
-
-
-@contextmanager
-def serving(directory: Path, days: float = 365) -> Iterator[Secured]:
-    authority = Authority(directory)
-    own = authority.issue("127.0.0.1", days=days)
-    tls = TlsSettings(ca=authority.pem, cert=own.cert, key=own.key, required=True)
-    settings = Settings(client=Address("127.0.0.1", free_ports(1)[0]), tls=tls, four_letter_words=("*",))
-    with Embedding(settings, in_memory=True) as server:
-        yield Secured(Shell(server.address), authority, authority.issue("alice"))
 
 
 @pytest.fixture(scope="module")

@@ -16,7 +16,7 @@ import coord
 from coord.testing.local.ports import free_ports
 from tests.certificates import Authority
 from tests.cli.commands import TEST_TIMEOUT, Shell
-from tests.cli.test_tls import serving
+from tests.cli.tls_server import serving
 from tests.client.relay import relaying
 
 pytestmark = [pytest.mark.ci, pytest.mark.e2e]

@@ -22,7 +22,7 @@ from coord_protocol.locks import Mark
 from coord_protocol.paths import join
 from tests.core.state import make
 from tests.core.state.world import Client, MachineWorld, creating, deleting, ensuring
-from tests.server.monitoring.test_subtrees import metrics_of
+from tests.server.monitoring.counting import metrics_of
 
 MINUTE, HOUR = 60_000, 3_600_000
 HOURLY = Schedule("0 * * * *", "UTC")

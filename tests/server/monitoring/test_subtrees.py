@@ -10,8 +10,8 @@ from coord.admin import Admin
 from coord.core.status import LockCounts
 from coord.server.configuration.settings import Settings
 from coord.server.monitoring import http
-from coord.server.monitoring.metrics import TOPICS, subtree_exposition
-from coord.server.monitoring.subtrees import SubtreeStatistics, count_subtrees
+from coord.server.monitoring.metrics import TOPICS
+from coord.server.monitoring.subtrees import SubtreeStatistics
 from coord.server.server import RunningServer, serve
 from coord.server.storage.memory import MemoryFiles
 from coord.testing.local.ports import LOOPBACK, free_ports
@@ -21,16 +21,9 @@ from coord_protocol.locks import Mark
 from tests.core.state import make
 from tests.core.state.world import EPHEMERAL_SEQUENTIAL, SEQUENTIAL, Client, MachineWorld, delaying, ensuring
 from tests.e2e.clusters import TEST_TIMEOUT
+from tests.server.monitoring.counting import metrics_of
 from tests.server.monitoring.example import FixedSource
 from tests.server.monitoring.http_client import get, samples
-
-
-def metrics_of(world: MachineWorld, idle_ms: int = 0) -> dict[str, float]:
-    steps = subtree_exposition(count_subtrees(world.machine, idle_ms))
-    with pytest.raises(StopIteration) as end:  # noqa: PT012
-        for _ in range(1000):
-            next(steps)
-    return samples(end.value.value.decode())
 
 
 def test_metrics_add_up_the_queues_of_each_quota_and_name_no_deeper_path() -> None:
