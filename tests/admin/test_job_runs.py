@@ -188,3 +188,14 @@ async def test_history_shows_a_failed_run_and_no_host_that_has_skipped() -> None
     assert [(each.last.tenure, each.count) for each in summary.failed_runs] == [(tenures[1], 1)]
     assert [count.numbers for count in summary.counts] == [{"failed": 1, "succeeded": 1}]
     assert (summary.lock_totals.acquisitions, summary.lock_totals.gave_up) == (2, 0)
+
+
+async def test_late_run_of_a_waiting_worker_does_not_postpone_the_next_period() -> None:
+    async with open_scene() as scene:
+        await wait_briefly(scene, DAY.total_seconds())
+        await scene.world.jump_clock(TICK + 1.4 * DAY)
+        assert await wait_briefly(scene, DAY.total_seconds())
+
+        job = await scene.read()
+        assert job.next_ms == job.due_ms == job.claim.due.due_ms
+        assert await scene.problems_at(TICK + 3.1 * DAY) == (JobProblem.OVERDUE,)

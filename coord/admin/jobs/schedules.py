@@ -55,7 +55,9 @@ class Plan(NamedTuple):
         cron = _parse(schedule)
         if isinstance(cron, Cron):
             return find_due_tick(cron, find_used(cron, claim, self.note.since_ms))
-        start_ms = max(claim.run_ms, claim.first_call_ms, claim.tick_ms)
+        # Waiting workers keep their rhythm after a late run, and the servers' metric counts on that.
+        is_promised = find_promised(claim, self.note).due_ms
+        start_ms = max(claim.period_start_ms if is_promised else claim.run_ms, claim.first_call_ms, claim.tick_ms)
         return find_due_period(schedule.interval_ms, start_ms) if schedule.interval_ms and start_ms else Due()
 
 
