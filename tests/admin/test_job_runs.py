@@ -14,7 +14,7 @@ from coord.cli.znodes.history.report import Query, read_report
 from coord_client import LockLost, NoNode, WaitTimeout
 from coord_client.recipes.once import Cron, announce, repeat_now
 from coord_protocol.job_health import NO_OUTCOME, JobProblem
-from coord_protocol.jobs import Due
+from coord_protocol.jobs import PAUSED_MS, Due
 from tests.admin.job_scene import DAY, MINUTE, NIGHTLY, PATH, TICK, Scene, open_scene
 
 DAY_MS = 86_400_000
@@ -199,3 +199,17 @@ async def test_late_run_of_a_waiting_worker_does_not_postpone_the_next_period() 
         job = await scene.read()
         assert job.next_ms == job.due_ms == job.claim.due.due_ms
         assert await scene.problems_at(TICK + 3.1 * DAY) == (JobProblem.OVERDUE,)
+
+
+@pytest.mark.parametrize("start_ms", [PAUSED_MS, 10**30])
+async def test_claim_with_an_impossible_time_can_be_listed_and_resumed(start_ms: int) -> None:
+    async with open_scene() as scene:
+        await scene.run()
+        claim = (await scene.read()).claim
+        await scene.operator.set(PATH, claim._replace(last_run=TICK.isoformat(), period_start_ms=start_ms).encode())
+
+        await set_paused(scene.operator, PATH, is_paused=True)
+        await set_paused(scene.operator, PATH, is_paused=False)
+
+        assert not (await scene.read()).claim.is_paused
+        assert await list_rows(scene) == [("succeeded", 0), ("paused",), ("resumed",)]
