@@ -9,6 +9,7 @@ import trio
 from coord.admin import Admin
 from coord.admin.jobs.pausing import set_paused
 from coord.admin.jobs.runs import read_runs
+from coord.admin.jobs.search import scan_jobs
 from coord.cli.tui.data.events import make_tenure_events
 from coord.cli.znodes.history.report import Query, read_report
 from coord_client import LockLost, NoNode, WaitTimeout
@@ -213,3 +214,13 @@ async def test_claim_with_an_impossible_time_can_be_listed_and_resumed(start_ms:
 
         assert not (await scene.read()).claim.is_paused
         assert await list_rows(scene) == [("succeeded", 0), ("paused",), ("resumed",)]
+
+
+async def test_job_whose_data_was_overwritten_is_found_and_unreadable() -> None:
+    async with open_scene() as scene:
+        await scene.run()
+        await scene.operator.set(PATH, b"oops")
+
+        scan = await scan_jobs(scene.operator, limit=100)
+
+        assert scan.jobs[PATH].is_unreadable

@@ -1,14 +1,17 @@
 """The present state of one job, by the rules of `coord_protocol.job_health`."""
 
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from coord.admin.jobs.schedules import Plan, decode_note
 from coord_client import Client
 from coord_client.recipes._common.contender import read_first_contender
 from coord_protocol.errors import InvalidRecord, NoNode
 from coord_protocol.job_health import JobProblem, find_last_outcome, find_problems
-from coord_protocol.jobs import CLOCK, LOCK, OUTCOME, Claim, ClockNote, Outcome
+from coord_protocol.jobs import CLOCK, LOCK, OUTCOME, Claim, ClockNote, Outcome, is_clock_data
 from coord_protocol.paths import join
+
+NO_SCHEDULE: Final = "no worker has stored its schedule"
+OVERWRITTEN: Final = "its data was overwritten, so its workers fail"
 
 
 class JobStatus(NamedTuple):
@@ -31,18 +34,24 @@ class JobStatus(NamedTuple):
     def claim(self) -> Claim:
         return self.plan.claim
 
+    @property
+    def is_unreadable(self) -> bool:
+        """Whether the job is unchecked for another reason than that no worker has stored its schedule."""
+        return self.why_unchecked not in ("", NO_SCHEDULE)
+
 
 async def read_job(client: Client, path: str, now_ms: int) -> JobStatus | None:
-    """Return the state of the job at `path`, or None if its data is not a job's. Raises `NoNode` and `NoAuth`."""
+    """Return the state of the job at `path`, or None if there is no job. Raises `NoNode` and `NoAuth`."""
     # A run records its outcome as it frees the lock, so the outcome is read after the holder.
     data, stat = await client.get(path)
     running_since_ms = await _read_holder_time(client, path)
     outcome_data, _ = await read_child(client, path, OUTCOME)
-    note = decode_note(*await read_child(client, path, CLOCK))
+    clock_data, clock_mtime = await read_child(client, path, CLOCK)
     try:
         claim = Claim.decode(path, data, stat.mtime)
     except InvalidRecord:
-        return None
+        overwritten = JobStatus(Plan(Claim()), Outcome(), running_since_ms, why_unchecked=OVERWRITTEN)
+        return overwritten if is_clock_data(clock_data) else None
     stored = Outcome.decode(outcome_data) or Outcome()
     if not data and not stored.ended_ms:
         return None
@@ -52,13 +61,13 @@ async def read_job(client: Client, path: str, now_ms: int) -> JobStatus | None:
         last_stat = await client.exists(path)
         is_over = last_stat is not None and last_stat.mzxid == stat.mzxid
     outcome = find_last_outcome(claim, stored, is_over=is_over)
-    plan = Plan(claim, note)
+    plan = Plan(claim, decode_note(clock_data, clock_mtime))
     if claim.is_paused:
         return JobStatus(plan, outcome, running_since_ms)
 
     due = plan.find_due()
     problems = tuple(find_problems(claim, outcome, due, running_since_ms, now_ms))
-    why_unchecked = plan.why_unreadable if any(plan.schedule) else "no worker has stored its schedule"
+    why_unchecked = plan.why_unreadable if any(plan.schedule) else NO_SCHEDULE
     return JobStatus(plan, outcome, running_since_ms, plan.find_next(now_ms), due.due_ms, problems, why_unchecked)
 
 

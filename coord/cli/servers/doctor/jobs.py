@@ -65,8 +65,9 @@ def _evaluate(scan: JobScan, is_strict: bool) -> Iterator[Finding]:
     unchecked = [(path, job) for path, job in scan.jobs.items() if job.why_unchecked]
     for path, job in unchecked if is_strict else unchecked[:MAX_NAMED]:
         message = f"{path}: not checked: {job.why_unchecked}"
-        if job.plan.why_unreadable:
-            yield (bad if is_strict else unknown)("job", message, UNREADABLE)
+        if job.is_unreadable:
+            remedy = UNREADABLE if job.plan.why_unreadable else f"`coord put {shlex.quote(path)} ''` resets the job"
+            yield (bad if is_strict else unknown)("job", message, remedy)
         else:
             yield unknown("job", message, "a run that is not forced stores it, if its worker is up to date")
     if not is_strict and len(unchecked) > MAX_NAMED:

@@ -190,7 +190,7 @@ async def _summarize_job(client: Client, path: str, now_ms: int) -> Summary:
     if job is None:
         return Summary()
     trouble = [(JOB_TROUBLE[problem], describe_job_problem(job, problem, now_ms)) for problem in job.problems]
-    if job.why_unchecked and job.plan.why_unreadable:
+    if job.is_unreadable:
         trouble.append((Trouble.JOB_UNCHECKED, f"not checked: {job.why_unchecked}"))
     return Summary(describe_job(job, now_ms), job_trouble=tuple(trouble))
 
