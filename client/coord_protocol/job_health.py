@@ -4,7 +4,8 @@ A worker that dies records nothing. Its run shows as a claim without an outcome 
 and then as `Claim.died` in the next claim. Times are Unix milliseconds on the cluster's clock.
 """
 
-from enum import Enum, auto
+from collections.abc import Sequence
+from enum import Enum, StrEnum, auto
 from typing import Final
 
 from coord_protocol.jobs import MAX_EARLY_MS, Claim, ClockNote, Due, Outcome
@@ -21,6 +22,26 @@ class JobProblem(Enum):
     """No worker has claimed a tick, although the lock is free."""
     AHEAD = auto()
     """The cluster's clock has jumped back behind the last tick, so the job does not run."""
+
+
+class JobState(StrEnum):
+    OK = auto()
+    FAILED = auto()
+    HANGING = auto()
+    OVERDUE = auto()
+    PAUSED = auto()
+    UNCHECKED = auto()
+    """The next run is unknown, or a record cannot be read."""
+
+
+def find_state(claim: Claim, problems: Sequence[JobProblem], *, is_checked: bool) -> JobState:
+    """Return a job's state in one word. Of several problems, the first counts."""
+    if claim.is_paused:
+        return JobState.PAUSED
+    if problems:
+        states = {JobProblem.FAILED: JobState.FAILED, JobProblem.HANGS: JobState.HANGING}
+        return states.get(problems[0], JobState.OVERDUE)
+    return JobState.OK if is_checked else JobState.UNCHECKED
 
 
 def find_last_outcome(claim: Claim, stored: Outcome, *, is_over: bool) -> Outcome:

@@ -14,7 +14,7 @@ from coord.admin.server_status import read_status
 from coord_client import Client
 from coord_client._runtime.concurrency import for_each
 from coord_protocol.errors import NoAuth, NoNode
-from coord_protocol.jobs import CLOCK, LOCK, OUTCOME, ClockNote
+from coord_protocol.jobs import CLOCK, LOCK, OUTCOME, is_clock_data
 from coord_protocol.paths import join
 
 MAX_SEARCHED: Final = 2000  # znodes; a search that the operator has not asked for takes a fraction of a second
@@ -66,7 +66,7 @@ class JobSearch:
                     if len(names) > self._limit:
                         self._is_cut = True
                         break
-            if CLOCK in names and ClockNote.decode((await read_child(client, path, CLOCK))[0]) is not None:
+            if CLOCK in names and is_clock_data((await read_child(client, path, CLOCK))[0]):
                 self.found.append(path)
                 names -= {CLOCK, LOCK, OUTCOME}
         except NoAuth:

@@ -6,8 +6,8 @@ from coord.admin.jobs.schedules import Plan, decode_note
 from coord_client import Client
 from coord_client.recipes._common.contender import read_first_contender
 from coord_protocol.errors import InvalidRecord, NoNode
-from coord_protocol.job_health import JobProblem, find_last_outcome, find_problems
-from coord_protocol.jobs import CLOCK, LOCK, OUTCOME, Claim, ClockNote, Outcome, is_clock_data
+from coord_protocol.job_health import JobProblem, JobState, find_last_outcome, find_problems, find_state
+from coord_protocol.jobs import CLOCK, LOCK, OUTCOME, Claim, Outcome, is_clock_data
 from coord_protocol.paths import join
 
 NO_SCHEDULE: Final = "no worker has stored its schedule"
@@ -33,6 +33,10 @@ class JobStatus(NamedTuple):
     @property
     def claim(self) -> Claim:
         return self.plan.claim
+
+    @property
+    def state(self) -> JobState:
+        return find_state(self.claim, self.problems, is_checked=not self.why_unchecked)
 
     @property
     def is_unreadable(self) -> bool:
@@ -76,7 +80,7 @@ async def read_plan(client: Client, path: str) -> tuple[Plan, bytes, int]:
     clock_data, clock_mtime = await read_child(client, path, CLOCK)
     try:
         data, stat = await client.get(path)
-        if data or ClockNote.decode(clock_data) is not None:
+        if data or is_clock_data(clock_data):
             return Plan(Claim.decode(path, data, stat.mtime), decode_note(clock_data, clock_mtime)), data, stat.version
     except (NoNode, InvalidRecord):
         pass

@@ -7,7 +7,7 @@ from coord.admin.jobs.schedules import Plan, decode_note
 from coord.cli.common.znode_documents import format_local_time
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import InvalidRecord
-from coord_protocol.jobs import CLOCK, Claim, ClockNote
+from coord_protocol.jobs import CLOCK_END, Claim, is_clock_data
 from coord_protocol.paths import parent_of
 from coord_protocol.printable import printable
 
@@ -25,11 +25,10 @@ def warn_of_repeated_jobs(znodes: Mapping[str, Znode], now_ms: int) -> list[str]
 
 
 def _find_jobs(znodes: Mapping[str, Znode]) -> Iterator[tuple[str, Plan]]:
-    suffix = f"/{CLOCK}"
-    for clock_path in sorted(path for path in znodes if path.endswith(suffix)):
+    for clock_path in sorted(path for path in znodes if path.endswith(CLOCK_END)):
         path = parent_of(clock_path)
         job, clock = znodes[path], znodes[clock_path]
-        if job.data and ClockNote.decode(clock.data or b"") is not None:
+        if job.data and is_clock_data(clock.data or b""):
             with suppress(InvalidRecord):
                 yield path, Plan(Claim.decode(path, job.data, job.mtime_ms), decode_note(clock.data, clock.mtime_ms))
 
