@@ -14,6 +14,7 @@ from coord.cli.tui.data.events import make_tenure_events
 from coord.cli.znodes.history.report import Query, read_report
 from coord_client import LockLost, NoNode, WaitTimeout
 from coord_client.recipes.once import Cron, announce, repeat_now
+from coord_protocol.errors import InvalidRecord
 from coord_protocol.job_health import NO_OUTCOME, JobProblem
 from coord_protocol.jobs import PAUSED_MS, Due
 from tests.admin.job_scene import DAY, MINUTE, NIGHTLY, PATH, TICK, Scene, open_scene
@@ -224,3 +225,5 @@ async def test_job_whose_data_was_overwritten_is_found_and_unreadable() -> None:
         scan = await scan_jobs(scene.operator, limit=100)
 
         assert scan.jobs[PATH].is_unreadable
+        with pytest.raises(InvalidRecord):
+            await read_runs(scene.operator, PATH, 1)

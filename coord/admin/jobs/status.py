@@ -76,14 +76,20 @@ async def read_job(client: Client, path: str, now_ms: int) -> JobStatus | None:
 
 
 async def read_plan(client: Client, path: str) -> tuple[Plan, bytes, int]:
-    """Return a job's plan, with the data and the version of its znode. Raises `NoNode` if `path` is not a job."""
+    """Return a job's plan, with the data and the version of its znode.
+
+    Raises `NoNode` if `path` is not a job, and `InvalidRecord` if the job's data was overwritten.
+    """
     clock_data, clock_mtime = await read_child(client, path, CLOCK)
     try:
         data, stat = await client.get(path)
         if data or is_clock_data(clock_data):
             return Plan(Claim.decode(path, data, stat.mtime), decode_note(clock_data, clock_mtime)), data, stat.version
-    except (NoNode, InvalidRecord):
+    except NoNode:
         pass
+    except InvalidRecord:
+        if is_clock_data(clock_data):
+            raise
     raise NoNode(path, "`coord job list` shows the jobs", summary="no such job")
 
 
