@@ -177,6 +177,16 @@ def test_host_that_can_start_no_command_leaves(start: Start, servers: str) -> No
     assert host.process.wait(WAIT_TIMEOUT) == 75
 
 
+def test_blocked_stderr_stops_neither_other_jobs_nor_the_exit(start: Start, servers: str, tmp_path: Path) -> None:
+    os.mkfifo(tmp_path / "unread")
+    text = EACH_SECOND.format("flood", "yes >&2") + EACH_SECOND.format("job", "echo >> ticks")
+    host = start(text, "--grace-period=0", prefix=["sh", "-c", 'exec "$@" 2<> ../unread', "sh"])
+
+    wait_until(lambda: len(read_lines(tmp_path / "ticks")) >= 3)
+
+    assert host.stop() == 0
+
+
 @pytest.mark.needs_linux("the children of a process")
 def test_orphans_are_reaped(start: Start, servers: str, tmp_path: Path) -> None:
     """The host adopts orphans as process 1 does."""
