@@ -1,5 +1,6 @@
 """Guards for commands that may overlap and need no terminal: the client side of `coord.cli.locks.guard_source`."""
 
+import signal
 import socket
 import subprocess
 import sys
@@ -20,8 +21,9 @@ _PROGRAM: Final = "import sys; sys.path[:] = sys.argv[1:]; from coord.cli.locks.
 class BackgroundGuards:
     """Starts a guard for each run, at any time."""
 
-    def __init__(self, link: socket.socket) -> None:
+    def __init__(self, source: subprocess.Popen[bytes], link: socket.socket) -> None:
         link.setblocking(False)
+        self._source = source
         self._link = link
         self._sending = trio.Lock()
 
@@ -37,10 +39,13 @@ class BackgroundGuards:
                 env=read_caller_environment(),
                 start_new_session=True,
             )
-        with source, own_end:  # the source ends because its socket is closed
-            if not own_end.recv(1):
-                raise Failure("the process that starts the commands has failed", ExitCode.CANNOT_RUN)
-            yield cls(own_end)
+        with source, own_end:
+            try:
+                if not own_end.recv(1):
+                    raise Failure("the process that starts the commands has failed", ExitCode.CANNOT_RUN)
+                yield cls(source, own_end)
+            finally:
+                source.kill()  # a suspended source would not notice that its socket is closed
 
     async def wait_for_death(self) -> None:
         """Wait until the source was killed. The current runs continue, but no further run can start."""
@@ -49,6 +54,7 @@ class BackgroundGuards:
     @asynccontextmanager
     async def start_guard(self, request: GuardRequest) -> AsyncIterator[GuardedCommand]:
         """Start the guard of one run. Raises `GuardDied` and `OSError`."""
+        self._source.send_signal(signal.SIGCONT)  # a suspended source would leave the job locked on all machines
         own_end, guard_end = socket.socketpair()
         with own_end:
             with guard_end:

@@ -188,6 +188,24 @@ def test_blocked_stderr_stops_neither_other_jobs_nor_the_exit(start: Start, serv
 
 
 @pytest.mark.needs_linux("the children of a process")
+def test_suspended_helpers_stop_neither_the_jobs_nor_the_exit(start: Start, servers: str, tmp_path: Path) -> None:
+    text = EACH_SECOND.format("job", "test -e hang || exit 0; echo $PPID > guard; sleep 1000")
+    host = start(text, "--grace-period=0")
+    host.until_logged("succeeded")
+    (source,) = children_of(host.process.pid)
+
+    os.kill(source, signal.SIGSTOP)
+    count = host.log.count("succeeded")
+    wait_until(lambda: host.log.count("succeeded") > count + 1)
+
+    (tmp_path / "hang").touch()
+    (guard,) = wait_until(lambda: read_lines(tmp_path / "guard"))
+    os.kill(source, signal.SIGSTOP)
+    os.kill(int(guard), signal.SIGSTOP)
+    assert host.stop() == 0
+
+
+@pytest.mark.needs_linux("the children of a process")
 def test_orphans_are_reaped(start: Start, servers: str, tmp_path: Path) -> None:
     """The host adopts orphans as process 1 does."""
     adopt = "import os, sys, coord.platform.process as p; p.adopt_orphans(); os.execv(sys.argv[1], sys.argv[1:])"
