@@ -36,6 +36,8 @@ class BackgroundGuards:
             source = subprocess.Popen(
                 [sys.executable, "-P", "-c", _PROGRAM, *sys.path],
                 stdin=source_end.fileno(),
+                stdout=1,  # if one is closed, pass on its placeholder; otherwise a socket would get the number
+                stderr=2,
                 env=read_caller_environment(),
                 start_new_session=True,
             )

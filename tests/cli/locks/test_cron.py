@@ -205,6 +205,16 @@ def test_suspended_helpers_stop_neither_the_jobs_nor_the_exit(start: Start, serv
     assert host.stop() == 0
 
 
+def test_closed_output_does_not_change_an_outcome(start: Start, servers: str) -> None:
+    text = EACH_SECOND.format("job", "while sleep 1; do :; done &")
+    start(text, "--kill-after=0.5", prefix=["sh", "-c", 'exec "$@" >&- 2>&-', "sh"])
+
+    with connect(servers) as client:
+        wait_until(lambda: client.exists("/job/outcome"))
+
+    assert read_outcome(servers, "/job")["failure"] == "exit code 124"
+
+
 @pytest.mark.needs_linux("the children of a process")
 def test_orphans_are_reaped(start: Start, servers: str, tmp_path: Path) -> None:
     """The host adopts orphans as process 1 does."""
