@@ -28,8 +28,12 @@ class _Ending:
     failure: str | None = None
     """Reason for a failure that the exit code does not tell."""
 
+    @property
+    def is_success(self) -> bool:
+        return self.exit_code == 0 and self.failure is None
+
     def describe(self, seconds: float) -> str:
-        result = "succeeded" if self.exit_code == 0 and self.failure is None else "failed"
+        result = "succeeded" if self.is_success else "failed"
         code = "no exit code" if self.exit_code is None else f"exit code {self.exit_code}"
         return f"{result} after {seconds:.1f} s, {code}" + (f": {self.failure}" if self.failure else "")
 
@@ -42,8 +46,8 @@ class CronRuns:
     cut_off: trio.Event = field(default_factory=trio.Event)
     """Set this to stop all commands. Their runs fail, even if a command then exits with 0."""
 
-    async def run_job(self, client: Client, job: Job, run: Run) -> None:
-        """Run a job's command, and record its failure."""
+    async def run_job(self, client: Client, job: Job, run: Run) -> bool:
+        """Run a job's command, and record its failure. Return whether it has succeeded."""
         tick = f"tick {run.scheduled_at.isoformat(timespec='seconds')}"
         self.log(job.path, f"{tick} started, token {run.token}")
         started_at = trio.current_time()
@@ -56,6 +60,7 @@ class CronRuns:
         finally:
             ending.failure = ending.failure or run.lost
             self.log(job.path, f"{tick} {ending.describe(trio.current_time() - started_at)}")
+        return ending.is_success
 
     async def _run_command(
         self, client: Client, job: Job, run: Run, ending: _Ending, variables: Mapping[str, str]

@@ -19,7 +19,7 @@ from coord_protocol.errors import ClientClosed, CoordError
 
 ERROR_DELAY: Final = 10.0  # seconds between attempts after an error that an operator must repair, such as a full quota
 
-RunJob = Callable[[Client, Job, Run], Awaitable[None]]
+RunJob = Callable[[Client, Job, Run], Awaitable[object]]
 """Function that runs a job's command, and records its failure."""
 Log = Callable[[str, str], None]
 """Function that prints a subject and a text."""

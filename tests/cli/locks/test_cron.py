@@ -284,3 +284,37 @@ def test_two_hosts_of_an_application_run_each_tick_once_through_a_leaders_failur
     assert list(times) == sorted(set(times))
     assert list(tokens) == sorted(set(tokens), key=int)
     assert set(names) == {"h1", "h2"}
+
+
+FORCED = "GREETING=hello\n# coord: /other\n* * * * * touch other\n# coord: /yearly --max-hold 1\n@yearly {}\n"
+
+
+@pytest.mark.usefixtures("servers")
+@pytest.mark.parametrize(("rest", "code"), [("", 0), ("; exit 7", 1), ("; sleep 600", 1)])
+def test_forced_job_runs_as_the_file_says(start: Start, tmp_path: Path, rest: str, code: int) -> None:
+    host = start(FORCED.format(rf'echo "$GREETING 100\%" > out{rest}'), "--force", "/yearly")
+
+    assert host.process.wait(WAIT_TIMEOUT) == code, host.log
+    assert (tmp_path / "out").read_text() == "hello 100%\n"
+    with connect() as client:
+        assert bool(json.loads(client.get("/yearly/outcome").data)["failure"]) == bool(code)
+        assert client.exists("/other") is None
+
+
+@pytest.mark.usefixtures("servers")
+@pytest.mark.parametrize("is_waiting", [True, False])
+def test_signal_ends_a_forced_job(start: Start, tmp_path: Path, is_waiting: bool) -> None:
+    command = "trap 'sleep 0.2; touch cleaned; exit 0' TERM; echo ready; sleep 600 & wait"
+    with connect() as client, ExitStack() as stack:
+        if is_waiting:
+            stack.enter_context(client.lock("/job/lock"))
+        host = start(f"# coord: /job\n@yearly {command}\n", "--force", "/job")
+        wait_until(lambda: len(client.get_children("/job/lock")) == 2 if is_waiting else "ready" in host.log, "a start")
+
+        assert host.stop() in (-signal.SIGTERM, 128 + signal.SIGTERM), host.log
+        assert (tmp_path / "cleaned").exists() != is_waiting
+        assert is_waiting or b"interrupted" in client.get("/job/outcome").data
+
+
+def test_forced_job_must_be_in_the_file(start: Start) -> None:
+    assert start(FORCED.format("true"), "--force", "/typo").process.wait(WAIT_TIMEOUT) == 2
