@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 import trio
 
-from coord_client import WaitTimeout
+from coord_client import LockLost, WaitTimeout
 from coord_client.recipes.once import Cron, PeriodicJob, announce, repeat_now
 from coord_client.recipes.once._rules import claim_tick, decide
 from coord_protocol.jobs import PAUSED_MS, Claim
@@ -223,3 +223,17 @@ async def test_standby_warns_once_if_the_lock_becomes_free_just_after_the_next_t
             await trio.sleep((TICK - world.now).total_seconds() + 10.15)
 
     assert sum("still held the lock" in message for message in caplog.messages) == 1
+
+
+async def test_claim_names_a_dead_worker_as_the_cause_of_missed_ticks(caplog):
+    async with world_at(TICK - SECOND) as (world, client):
+        dying = await world.connect("ann")
+        with suppress(LockLost):
+            async with dying.once_per(PATH, "*/5 * * * * *", wait=True):
+                world.partition({dying}, {1})
+                await trio.sleep(60)
+        await trio.sleep(5)
+
+        assert await wait_briefly(client, "*/5 * * * * *")
+        assert ["ann" in message for message in caplog.messages if "missed:" in message] == [True]
+        world.heal()

@@ -68,6 +68,8 @@ async def test_run_raises_what_no_tick_can_repair():
             await client.once_per("/config", 60).run(work)
         with pytest.raises(WaitTimeout):
             await client.once_per(PATH, "0 0 1 1 *", timeout=1).run(work)
+        with pytest.raises(ValueError, match="timeout"):
+            client.once_per(PATH, 60, timeout=1).running(work)
         with pytest.raises(TypeError):
             await client.once_per(PATH, 60).run(lambda run: None)
 

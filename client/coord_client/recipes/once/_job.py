@@ -72,6 +72,7 @@ class PeriodicJob(CheckedScope[R_co]):
         self.path: str = path
         """Path of the job."""
         self._client = client
+        self._has_timeout = timeout is not None
         self._compete = partial(
             _compete, client, path, schedule, timeout=timeout, max_hold=max_hold, max_late=max_late,
             grace_period=grace_period, started_at=started_at,
@@ -113,8 +114,14 @@ class PeriodicJob(CheckedScope[R_co]):
                 ...  # the rest of the program
 
         The block begins at once, even without a connection. Its end is a graceful shutdown, which waits for `work`.
+
+        Raises `ValueError` if the job has a `timeout`, because no caller could learn of it.
         """
         record_use(self)
+        if self._has_timeout:
+            raise ValueError(
+                f"{self.path}: `running` waits for each run, so leave out timeout; to limit a run, pass max_hold"
+            )
         require_async(self.path, work)
         return in_background(self._client, self.path, GrantKind.ROLE, partial(self._serve, work))
 
