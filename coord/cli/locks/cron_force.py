@@ -12,6 +12,7 @@ from coord.cli.locks.job_runs import extend_max_hold
 from coord.cli.locks.work import ENDING_SIGNALS
 from coord.platform.unix_tool import interrupt
 from coord_client.recipes.once import MAX_INTERVAL, Cron, repeat_now
+from coord_protocol.errors import LockLost
 
 
 async def force_job(runs: CronRuns, job: Job) -> int:
@@ -29,9 +30,13 @@ async def force_job(runs: CronRuns, job: Job) -> int:
         async with on_signals(ENDING_SIGNALS, stop), runs.options.connect() as client:
             ticks = Cron(job.timing.expression, job.timing.tz)
             max_hold = extend_max_hold(job.timing.max_hold, runs.options, client)
-            async with repeat_now(client, job.path, ticks, max_hold=max_hold, grace_period=MAX_INTERVAL) as run:
-                has_begun = True
-                has_succeeded = await runs.run_job(client, job, run)
+            try:
+                async with repeat_now(client, job.path, ticks, max_hold=max_hold, grace_period=MAX_INTERVAL) as run:
+                    has_begun = True
+                    has_succeeded = await runs.run_job(client, job, run)
+            except* LockLost:
+                if has_succeeded or not has_begun:  # otherwise `run_job` has logged the failure and its cause
+                    raise
     if received:
         interrupt(received[0])
     return ExitCode.DONE if has_succeeded else ExitCode.NO

@@ -290,7 +290,9 @@ FORCED = "GREETING=hello\n# coord: /other\n* * * * * touch other\n# coord: /year
 
 
 @pytest.mark.usefixtures("servers")
-@pytest.mark.parametrize(("rest", "code"), [("", 0), ("; exit 7", 1), ("; sleep 600", 1)])
+@pytest.mark.parametrize(
+    ("rest", "code"), [("", 0), ("; exit 7", 1), ("; sleep 600", 1), ("; trap '' TERM; sleep 600", 1)]
+)
 def test_forced_job_runs_as_the_file_says(start: Start, tmp_path: Path, rest: str, code: int) -> None:
     host = start(FORCED.format(rf'echo "$GREETING 100\%" > out{rest}'), "--force", "/yearly")
 
