@@ -304,16 +304,17 @@ def test_forced_job_runs_as_the_file_says(start: Start, tmp_path: Path, rest: st
 
 
 @pytest.mark.usefixtures("servers")
-@pytest.mark.parametrize("is_waiting", [True, False])
-def test_signal_ends_a_forced_job(start: Start, tmp_path: Path, is_waiting: bool) -> None:
+@pytest.mark.parametrize(("is_waiting", "name"), [(True, "SIGTERM"), (False, "SIGTERM"), (True, "SIGHUP")])
+def test_signal_ends_a_forced_job(start: Start, tmp_path: Path, is_waiting: bool, name: str) -> None:
     command = "trap 'sleep 0.2; touch cleaned; exit 0' TERM; echo ready; sleep 600 & wait"
     with connect() as client, ExitStack() as stack:
         if is_waiting:
             stack.enter_context(client.lock("/job/lock"))
         host = start(f"# coord: /job\n@yearly {command}\n", "--force", "/job")
         wait_until(lambda: len(client.get_children("/job/lock")) == 2 if is_waiting else "ready" in host.log, "a start")
+        host.process.send_signal(signal.Signals[name])
 
-        assert host.stop() in (-signal.SIGTERM, 128 + signal.SIGTERM), host.log
+        assert host.process.wait(WAIT_TIMEOUT) == -signal.Signals[name], host.log
         assert (tmp_path / "cleaned").exists() != is_waiting
         assert is_waiting or b"interrupted" in client.get("/job/outcome").data
 
