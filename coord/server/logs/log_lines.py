@@ -11,6 +11,7 @@ reported.
 import json
 import logging
 import os
+import select
 import sys
 import threading
 from collections import Counter, deque
@@ -91,7 +92,10 @@ class LineWriter(logging.Handler):
             data = f"{self._lines[0]}\n".encode(errors="backslashreplace")
             with suppress(OSError):  # a failure of stderr cannot be reported anywhere
                 while data:
-                    data = data[os.write(self._file, data) :]
+                    try:
+                        data = data[os.write(self._file, data) :]
+                    except BlockingIOError:  # another process that shares the file has made it non-blocking
+                        select.select([], [self._file], [])
 
             # The line leaves the queue only now, because `emit` and `flush` take an empty queue to mean "written".
             with self._changed:

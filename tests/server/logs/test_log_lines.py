@@ -183,3 +183,17 @@ def test_pipe_without_a_reading_process_blocks_no_caller() -> None:
         log.warning("later")
         assert pipe.readline().startswith("lost 7 lines")
         assert pipe.readline() == "later\n"
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="pipes always block")
+def test_full_pipe_that_another_process_has_made_non_blocking_loses_no_text() -> None:
+    reading, writing = os.pipe()
+    os.set_blocking(writing, False)
+    log, writer = logging.Logger("test"), LineWriter(writing)
+    log.addHandler(writer)
+    with open(reading) as pipe, open(writing, "w"):
+        log.warning("x" * 2_000_000)
+        log.warning("later")
+
+        assert pipe.read(2_000_001).count("x") == 2_000_000
+        assert pipe.readline() == "later\n"
