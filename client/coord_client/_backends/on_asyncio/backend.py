@@ -63,7 +63,7 @@ class AsyncioBackend:
 
     def open_block(self, grant: GrantState, *, tracks_work: bool = True) -> Block:
         work = WorkIndex(self._loop, get_hooks(self._loop).find_anyio_calls) if tracks_work else None
-        return AsyncioBlock(grant, work)
+        return AsyncioBlock(grant, work, self._loop)
 
     async def call_work(self, work: Callable[[A], Awaitable[T]], argument: A) -> T:
         return await call_in_own_task(work, argument)

@@ -48,11 +48,11 @@ class Stage(IntEnum):
 class AsyncioBlock(Block):
     """The code of the running task, and the work in its index, if it has one. See the module's docstring."""
 
-    def __init__(self, grant: GrantState, work: WorkIndex | None) -> None:
+    def __init__(self, grant: GrantState, work: WorkIndex | None, loop: asyncio.AbstractEventLoop) -> None:
         self.stage = Stage.RUNNING
         self._grant = grant
-        self._task = cast("Task", asyncio.current_task())
-        self._loop = self._task.get_loop()
+        self._task = cast("Task", asyncio.current_task(loop))
+        self._loop = loop
         self._work = work
         if work is not None:
             self.leftovers = work
@@ -107,7 +107,7 @@ class AsyncioBlock(Block):
             return
         self.stage = Stage.CANCELLED
         self._is_loss = self._grant.loss_reason is not None
-        if asyncio.current_task() is self._task or self._task.done():
+        if asyncio.current_task(self._loop) is self._task or self._task.done():
             # The running task may leave the block before its next `await`. Before Python 3.13, a cancellation that was
             # requested cannot be withdrawn, and would hit the code after the block.
             self._replace_timer(self._loop.call_soon(self._cancel_first))

@@ -56,7 +56,6 @@ class _LockStatement:
                     raise_unchanged(error)  # the release looks at `sys.exception()`, which a thread's error is not yet
 
                 # The blocks have swallowed the cancellation after a loss, so raise `LockLost` in its place.
-                locks[0]._client.session.require_own_loop()
                 for held in locks:
                     held._grant.check()
 
