@@ -1,5 +1,6 @@
 """Values that are read again. The tests of the client and of the server renew real certificates."""
 
+import os
 from itertools import count
 from pathlib import Path
 
@@ -32,6 +33,7 @@ def test_error_of_any_class_causes_one_warning_even_without_a_message() -> None:
     assert warnings == ["cannot renew the password; the earlier version stays in use: StopIteration()"]
 
 
+@pytest.mark.skipif(os.name == "nt", reason="symbolic links need a privilege, and wine creates none")
 def test_error_ends_when_a_link_points_to_the_earlier_file_again(tmp_path: Path) -> None:
     link = tmp_path / "current"
     (tmp_path / "valid").write_text("1")
