@@ -26,7 +26,7 @@ NAMES_SUFFICE: Final = {"Code"}
 CREATED_BY_COORD: Final = {
     *("Client", "Watch", "ChangeStream", "Lease", "Leases", "Reads", "Stream"),
     *("Crdts", "CrdtCounter", "CrdtMaxRegister", "CrdtRegister", "CrdtSet"),
-    *("ConfigCache", "Counter", "Election", "Lock", "Partitioner", "Queue"),
+    *("ConfigCache", "Counter", "Election", "Lock", "Partitioner", "PeriodicJob", "Queue"),
     *("Grant", "Held", "Item", "Leadership", "Run"),
     *("Draft", "Replicated", "Snapshot"),
     *("Cluster", "EmbeddedServer", "SimulatedWorld"),
