@@ -26,7 +26,7 @@ class CertFiles:
 class Authority:
     """A new CA: a root, or an intermediate CA of `parent`. Its files are in the existing `directory`."""
 
-    def __init__(self, directory: Path, parent: "Authority | None" = None) -> None:
+    def __init__(self, directory: Path, parent: Authority | None = None) -> None:
         self._directory = directory
         self._ca: trustme.CA = trustme.CA() if parent is None else parent._ca.create_child_ca()
         self.pem = directory / "ca.pem"

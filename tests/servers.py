@@ -70,7 +70,7 @@ def delete_empty_zookeeper_logs(directory: Path) -> None:
 
 
 @contextmanager
-def serving(command: Sequence[str], address: str, directory: Path) -> Iterator["subprocess.Popen[bytes]"]:
+def serving(command: Sequence[str], address: str, directory: Path) -> Iterator[subprocess.Popen[bytes]]:
     """Run a server process for the duration of the scope. Waits until it answers `srvr` as a single server."""
     with open(directory / "log", "wb") as log, subprocess.Popen(command, stdout=log, stderr=log) as process:
         try:

@@ -116,7 +116,7 @@ class _RecordType(type):
     wire_fields: dict[str, Any]
     field_defaults: tuple[Any, ...]
 
-    def __new__(mcs, name: str, bases: tuple[type, ...], namespace: dict[str, Any]) -> "_RecordType":
+    def __new__(mcs, name: str, bases: tuple[type, ...], namespace: dict[str, Any]) -> _RecordType:
         annotate = namespace.get("__annotate_func__")  # since Python 3.14, annotations are evaluated on demand
         declared = namespace.get("__annotations__", {}) if annotate is None else annotate(_AS_VALUES)
         assert _TEMPORARIES.isdisjoint(declared), f"{name}: a field's name is taken by the generated code"

@@ -7,7 +7,7 @@ class PicklableError(Exception):
     def __reduce__(self) -> tuple[object, ...]:
         return _restore_error, (type(self), self.args), self.__dict__
 
-    def __copy__(self) -> "PicklableError":
+    def __copy__(self) -> PicklableError:
         """Return a copy that keeps the cause. Pickling drops the cause, which may not be picklable."""
         error = _restore_error(type(self), self.args)
         error.__dict__.update(self.__dict__)

@@ -56,7 +56,7 @@ async def as_operator(client: Client, work: Callable[[Client], Awaitable[T]]) ->
     async with AsyncExitStack() as stack:
         try:
             return await work(client)
-        except (NoAuth, QuotaExceeded):
+        except NoAuth, QuotaExceeded:
             if not _may_use_socket(client.session):
                 raise
             operator = await _connect_as_operator(client.session, stack)

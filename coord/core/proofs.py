@@ -51,7 +51,7 @@ class LogHead(NamedTuple):
             zxid = int(parts[0])
             size = int(parts[1])
             root = bytes.fromhex(parts[2])
-        except (ValueError, IndexError):
+        except ValueError, IndexError:
             zxid = size = 0
             root = b""
         if len(parts) != _PARTS or len(root) != HASH_BYTES or not 0 < size <= zxid < 1 << 63:

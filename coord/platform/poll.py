@@ -160,7 +160,7 @@ class PortablePoller:
     def close(self) -> None:
         self._interruption.close()
 
-    def _self_and_inner_pollers(self) -> Iterator["PortablePoller"]:
+    def _self_and_inner_pollers(self) -> Iterator[PortablePoller]:
         yield self
         for inner in self._inner.values():
             yield from inner._self_and_inner_pollers()
@@ -168,7 +168,7 @@ class PortablePoller:
     def _has_any(self, files: dict[int, int]) -> bool:
         return any(file in poller._registered_events for poller in self._self_and_inner_pollers() for file in files)
 
-    def _build_poll_object(self) -> "select.poll":
+    def _build_poll_object(self) -> select.poll:
         descriptors = select.poll()
         for poller in self._self_and_inner_pollers():
             for file, events in poller._registered_events.items():

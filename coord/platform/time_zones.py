@@ -49,6 +49,6 @@ def _load(zone: str) -> ZoneInfo | None:
         if os.path.isfile(zone):
             with open(zone, "rb") as file:
                 return ZoneInfo.from_file(file)
-    except (KeyError, ValueError, OSError, ImportError, TypeError):  # the name becomes a path or a module of tzdata
+    except KeyError, ValueError, OSError, ImportError, TypeError:  # the name becomes a path or a module of tzdata
         pass
     return None

@@ -184,7 +184,7 @@ def put(connection: HTTPConnection, key: str, value: bytes) -> bool:
         connection.request("POST", "/v3/kv/put", json.dumps(text))
         answer = connection.getresponse()
         answer.read()
-    except (OSError, HTTPException):
+    except OSError, HTTPException:
         connection.close()
         return False
     return answer.status == 200

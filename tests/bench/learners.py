@@ -40,7 +40,7 @@ class Usage(NamedTuple):
     cpu_seconds: float
     sent_bytes: int
 
-    def since(self, before: "Usage") -> "Usage":
+    def since(self, before: Usage) -> Usage:
         return Usage(
             self.seconds - before.seconds, self.cpu_seconds - before.cpu_seconds, self.sent_bytes - before.sent_bytes
         )

@@ -79,7 +79,7 @@ def write_zookeepers(parent: Path, znodes: int) -> list[Path]:
     return directories
 
 
-def start_imports(layout: Layout, sources: Sequence[Path], stopped: Path) -> list["subprocess.Popen[str]"]:
+def start_imports(layout: Layout, sources: Sequence[Path], stopped: Path) -> list[subprocess.Popen[str]]:
     members = ",".join(f"{member}={LOOPBACK}:{port}" for member, port in enumerate(layout.peer_ports, 1))
     command = [
         sys.executable,

@@ -48,7 +48,7 @@ class Jobs(Protocol):
         """Add jobs until at least `count` jobs wait."""
         ...
 
-    def consume(self, consumer: int) -> AsyncGenerator[object, None]:
+    def consume(self, consumer: int) -> AsyncGenerator[object]:
         """Connect, and yield the id of each job after its deletion. Ends if no job is left."""
         ...
 
@@ -70,7 +70,7 @@ class CoordJobs:
             while await jobs.size() < count:
                 await jobs.put_all([b"job"] * JOBS_PER_PUT)
 
-    async def consume(self, consumer: int) -> AsyncGenerator[object, None]:
+    async def consume(self, consumer: int) -> AsyncGenerator[object]:
         async with connect(self._address(consumer), session_timeout=SESSION_TIMEOUT) as client:
             jobs = client.queue(PATH)
             with suppress(WaitTimeout):
@@ -97,7 +97,7 @@ class PostgresqlJobs:
             await database.execute(f"INSERT INTO jobs (owner) SELECT NULL FROM {missing}", [count])
             await database.execute("VACUUM ANALYZE jobs")  # the rows of earlier rounds must not slow this round down
 
-    async def consume(self, consumer: int) -> AsyncGenerator[object, None]:
+    async def consume(self, consumer: int) -> AsyncGenerator[object]:
         from psycopg import AsyncConnection
 
         async with await AsyncConnection.connect(self._address, autocommit=True) as database:

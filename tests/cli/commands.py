@@ -86,7 +86,7 @@ class Shell:
         """Start a command in its own process. The caller ends it."""
         return subprocess.Popen([sys.executable, "-m", "coord", *arguments], **{"env": self.environment, **options})
 
-    def on_terminal(self, *arguments: str) -> "Terminal":
+    def on_terminal(self, *arguments: str) -> Terminal:
         """Start a command on its own terminal."""
         return Terminal([sys.executable, "-c", ON_A_TERMINAL, sys.executable, "-m", "coord", *arguments], self)
 

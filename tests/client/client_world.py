@@ -50,13 +50,13 @@ class ClientWorld:
         return self._connect(**options)
 
     @asynccontextmanager
-    async def _connect(self, **options: Any) -> "AsyncIterator[Client]":
+    async def _connect(self, **options: Any) -> AsyncIterator[Client]:
         async with self.connect_to(f"{self.server}{self.root}", **options) as client:
             await client.ensure_path("/")
             yield client
 
     @asynccontextmanager
-    async def admin(self) -> "AsyncIterator[Admin]":
+    async def admin(self) -> AsyncIterator[Admin]:
         """Connect an operator. Its client is async in every way, because `Admin` takes no client for threads."""
         async with open_client(self.server) as client:
             yield Admin(client)

@@ -49,12 +49,12 @@ class Threads:
         for thread in self._by_task.values():
             thread.close()
 
-    def connect(self, hosts: str, **options: Any) -> "AbstractAsyncContextManager[Client]":
+    def connect(self, hosts: str, **options: Any) -> AbstractAsyncContextManager[Client]:
         """Same as `coord_client.connect`."""
         return self._connect(hosts, **options)
 
     @asynccontextmanager
-    async def _connect(self, hosts: str, **options: Any) -> "AsyncIterator[Client]":
+    async def _connect(self, hosts: str, **options: Any) -> AsyncIterator[Client]:
         client = View(self, await self.call(lambda: open_sync_client(hosts, **options)))
         async with client:
             yield cast("Client", client)

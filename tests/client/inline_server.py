@@ -99,7 +99,7 @@ class Once:
 class Link:
     """One connection: a stream for the client, and `connection` at the server."""
 
-    def __init__(self, server: "InlineServer", connection: world.Client) -> None:
+    def __init__(self, server: InlineServer, connection: world.Client) -> None:
         self.connection = connection
         self.label = ""
         self.session_id = 0

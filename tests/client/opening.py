@@ -38,7 +38,7 @@ def client_of(
     )
 
 
-def open_sync_client(hosts: str | None = None, **options: Any) -> "sync.Client":
+def open_sync_client(hosts: str | None = None, **options: Any) -> sync.Client:
     """Like `coord_client.sync.connect`, with the further arguments of `open_client`."""
     return cast("sync.Client", ClientFacade.opened(open_client(hosts, **options), get_portal()))
 

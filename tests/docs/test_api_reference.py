@@ -72,7 +72,7 @@ MISSING = object()
 
 
 @asynccontextmanager
-async def open_pairs(left: Key, /, *pairs: "Pair") -> AsyncIterator[Pair]:
+async def open_pairs(left: Key, /, *pairs: Pair) -> AsyncIterator[Pair]:
     yield pairs[0]
 
 

@@ -31,7 +31,7 @@ class Served:
     client: str
     peer: str
     http: str
-    process: "subprocess.Popen[bytes]"
+    process: subprocess.Popen[bytes]
     log: Path
 
 

@@ -186,7 +186,7 @@ class Crash(NamedTuple):
     text: str
 
     @classmethod
-    def of(cls, error: BaseException) -> "Crash":
+    def of(cls, error: BaseException) -> Crash:
         frame, _ = list(traceback.walk_tb(error.__traceback__))[-1]
         return cls(type(error).__name__, frame.f_globals["__name__"], frame.f_code.co_name, str(error))
 
@@ -246,7 +246,7 @@ class Simulation:
     """Number of answers that the replay of the writes has explained."""
 
     beginning: Beginning = field(default_factory=Beginning.nothing)
-    restored: "Simulation | None" = None
+    restored: Simulation | None = None
     """Run of the cluster that was restored from the remaining disks of this cluster."""
 
     def __post_init__(self) -> None:

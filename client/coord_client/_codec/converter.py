@@ -170,7 +170,7 @@ def _restore_deque_limits(value: Any) -> Any:
 def _from_string(plain: Any, kind: type) -> Any:
     try:
         return kind(str(plain))
-    except (ValueError, ArithmeticError):
+    except ValueError, ArithmeticError:
         raise ValueError(f"{reprlib.repr(plain)} is not a valid {kind.__name__}") from None
 
 

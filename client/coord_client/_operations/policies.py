@@ -66,7 +66,7 @@ async def read_crdt_type(client: BaseClient, path: str) -> DataType | None:
     """
     try:
         policy = await get_policy(client.session, client.session.chroot.to_server(path), inherited=True)
-    except (ExtensionUnavailable, NoAuth):
+    except ExtensionUnavailable, NoAuth:
         return None
     return None if policy is None else policy.type
 

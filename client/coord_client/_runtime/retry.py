@@ -46,7 +46,7 @@ async def repeat_until_closed(operation: Callable[[], Awaitable[None]]) -> None:
     while True:
         try:
             await retry_forever(operation)
-        except (ClientClosed, LockLost):
+        except ClientClosed, LockLost:
             return
         except CoordError:
             await anyio.sleep(RETRY_PAUSE)

@@ -159,7 +159,7 @@ class Partitioner(Generic[Id]):
                 raise share.exit_request
         raise AssertionError("the tasks do not return")
 
-    def _join(self, tasks: TaskGroup, share: "_Share[Id]") -> None:
+    def _join(self, tasks: TaskGroup, share: _Share[Id]) -> None:
         """Start the tasks of a member of the group. If they are cancelled, they leave without waiting for `share`."""
         membership = OwnContender(self._client, self._workers_path, _NAME_FORMAT, self.name)
         worker_id = membership.unique_id  # stays the same in later sessions
@@ -182,7 +182,7 @@ class Partitioner(Generic[Id]):
         finally:
             await znode.delete_znode()
 
-    async def _follow_assignment(self, worker_id: str, share: "_Share[Id]") -> None:
+    async def _follow_assignment(self, worker_id: str, share: _Share[Id]) -> None:
         """Adjust the running partitions to the assignment, and wait until the assignment changes."""
         assignment, _, watch = await self._read_assignment()
         try:

@@ -124,7 +124,7 @@ class HistoryReader:
         now = from_epoch_ms(history.now_ms)
         try:
             time = now - moment if isinstance(moment, timedelta) else moment.astimezone(UTC)
-        except (OverflowError, ValueError):
+        except OverflowError, ValueError:
             raise ValueError(f"{path}: {name} is out of range: {moment}; pass a recent time") from None
         if time > now + CLOCK_TOLERANCE and not may_be_future:
             raise ValueError(

@@ -45,7 +45,7 @@ class TransactionLogFile:
     """Offset of an unfinished last entry, if any."""
 
     @classmethod
-    def read(cls, path: Path, start: int = 0) -> "TransactionLogFile":
+    def read(cls, path: Path, start: int = 0) -> TransactionLogFile:
         """Read a file from its beginning, or from the entry at the offset `start`. Raises `OSError`."""
         chunks = []
         with path.open("rb") as file:

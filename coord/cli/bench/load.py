@@ -364,11 +364,11 @@ class Load:
                 request = pack_xid(xid).join(next(session.requests))  # puts the xid between the template's two parts
                 try:
                     sent = connection.send(request)
-                except (BlockingIOError, ssl.SSLWantWriteError):
+                except BlockingIOError, ssl.SSLWantWriteError:
                     sent = 0
                 if sent < len(request):
                     self._send(session, request[sent:])
-            except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+            except ssl.SSLWantReadError, ssl.SSLWantWriteError:
                 continue  # a TLS record is not complete; the poller reports the socket again
             except (OSError, EOFError) as error:
                 self._on_connection_lost(session, error)
@@ -475,7 +475,7 @@ class Load:
             return
         try:
             sent = session.connection.send(data)
-        except (BlockingIOError, ssl.SSLWantWriteError):
+        except BlockingIOError, ssl.SSLWantWriteError:
             sent = 0
         if sent < len(data):
             session.unsent = data[sent:]

@@ -108,7 +108,7 @@ class ClusterOptions:
     def _current_auth(self) -> tuple[tuple[str, str], ...]:
         return self.auth if self.renewable_auth is None else self.renewable_auth.value
 
-    def at(self, *addresses: Address, chroot: str = "") -> "ClusterOptions":
+    def at(self, *addresses: Address, chroot: str = "") -> ClusterOptions:
         """Return the options for a separate session with one of these servers, by default without a chroot."""
         named = self.named_addresses or tuple(self.addresses)
         servers = ",".join(map(str, addresses)) + chroot
@@ -181,7 +181,7 @@ class ClusterOptions:
 
     async def fetch_status(
         self, address: Address, timeout: float = STATUS_TIMEOUT, *, awaits_election: bool = True
-    ) -> "ServerStatus":
+    ) -> ServerStatus:
         """Return the status of one server, with operator rights if ACLs hide a part of it. Raises `CoordError`.
 
         This opens no session, so the server needs no leader. `timeout` applies to connecting, and again to the answer.
@@ -306,7 +306,7 @@ class ClusterOptions:
             return None
         return f"{self.servers}: {diagnosis.summary}; see `coord status`"
 
-    async def _diagnose(self) -> "Diagnosis | None":
+    async def _diagnose(self) -> Diagnosis | None:
         """Return the diagnosis of the cluster; None if no server reports its status."""
         # Commands start 25 ms sooner without these modules.
         from coord.cli.common.diagnosis import diagnose  # noqa: PLC0415
@@ -329,7 +329,7 @@ def _get_author_name() -> str:
     """Return the name under which the history shows the writes of this command: `USER@HOST`."""
     try:
         user = getpass.getuser()
-    except (KeyError, OSError):  # a container's user often has no name
+    except KeyError, OSError:  # a container's user often has no name
         user = "unknown"
     return f"{user}@{socket.gethostname()}"
 

@@ -166,7 +166,7 @@ class Parsed(click.ParamType[T]):
         form: str,
         parse: Callable[[str], T],
         *errors: type[Exception],
-        complete: Callable[[click.Context, str], list["CompletionItem"]] | None = None,
+        complete: Callable[[click.Context, str], list[CompletionItem]] | None = None,
     ) -> None:
         """Create the type. `form` is the placeholder that `--help` shows for the value.
 
@@ -178,7 +178,7 @@ class Parsed(click.ParamType[T]):
         self._errors = errors or (ValueError,)
         self._complete = complete
 
-    def shell_complete(self, ctx: click.Context, param: click.Parameter, incomplete: str) -> list["CompletionItem"]:
+    def shell_complete(self, ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
         return [] if self._complete is None else self._complete(ctx, incomplete)
 
     def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> T:

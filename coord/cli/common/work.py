@@ -22,7 +22,7 @@ Work = Callable[[Client], Awaitable[T]]
 class SharedSession(NamedTuple):
     """The session of `coord shell`, and the portal to the thread of its event loop."""
 
-    portal: "BlockingPortal"
+    portal: BlockingPortal
     client: Client
 
     def run(self, work: Work[T]) -> T:

@@ -39,7 +39,7 @@ class Baseline(NamedTuple):
     prunes: bool
     """Whether a new znode that the file lacks is a conflict too."""
 
-    def without(self, paths: Collection[str]) -> "Baseline":
+    def without(self, paths: Collection[str]) -> Baseline:
         return self._replace(paths=[path for path in self.paths if path not in paths])
 
     async def commit_guarded(self, client: Client, writes: list[Write]) -> bool:
@@ -137,7 +137,7 @@ async def _try_commit(client: Client, writes: list[Write]) -> bool:
         return False
     try:
         await commit_writes(client, writes)
-    except (BadVersion, NoNode, NoAuth, BadArguments, ExtensionError):  # the last two are for a limit of the server
+    except BadVersion, NoNode, NoAuth, BadArguments, ExtensionError:  # the last two are for a limit of the server
         return False
     return True
 

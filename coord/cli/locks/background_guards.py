@@ -29,7 +29,7 @@ class BackgroundGuards:
 
     @classmethod
     @contextmanager
-    def start_source(cls) -> Iterator["BackgroundGuards"]:
+    def start_source(cls) -> Iterator[BackgroundGuards]:
         """Start the process that forks the guards, and wait until it is ready. Raises `Failure`."""
         own_end, source_end = socket.socketpair()
         with source_end:

@@ -64,6 +64,6 @@ def is_command(word: str, search_path: str | None) -> bool:
 def _is_user(word: str) -> bool:
     try:
         pwd.getpwnam(word)
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return False
     return True

@@ -82,7 +82,7 @@ class Authority:
             old_key = serialization.load_pem_private_key(content, None)
             if old_key.public_key() != old.public_key():
                 return None
-        except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm, x509.InvalidVersion):
+        except ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm, x509.InvalidVersion:
             return None
 
         extensions: list[x509.ExtensionType] = [
@@ -153,7 +153,7 @@ def read_identity(file: Path) -> str:
 def _read_certificate(file: Path) -> x509.Certificate:
     try:
         return x509.load_pem_x509_certificates(read_bytes(file))[0]
-    except (ValueError, x509.InvalidVersion):
+    except ValueError, x509.InvalidVersion:
         raise Failure(f"{file}: expected a certificate in PEM; restore the file", ExitCode.NO) from None
 
 

@@ -85,7 +85,7 @@ class Sort(StrEnum):
     WAITING = "waiting"
     """Longest queue first."""
 
-    def next(self) -> "Sort":
+    def next(self) -> Sort:
         orders = list(Sort)
         return orders[(orders.index(self) + 1) % len(orders)]
 

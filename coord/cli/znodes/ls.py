@@ -150,7 +150,7 @@ class Branch:
 
     name: str
     path: str
-    children: list["Branch"] = field(default_factory=list)
+    children: list[Branch] = field(default_factory=list)
     hidden: int = 0
     """Number of children that are not shown, because of --depth or --max; or `NOT_PERMITTED`."""
 

@@ -101,7 +101,7 @@ class SubtreeAclChange:
                 try:
                     stat = await client.set_acl(path, new_acl, stat.aversion)
                     self.changed += 1
-                except (BadVersion, BadArguments):  # a concurrent change, or a CRDT znode that is not merged yet
+                except BadVersion, BadArguments:  # a concurrent change, or a CRDT znode that is not merged yet
                     if is_last_pass:
                         raise
             return stat

@@ -137,7 +137,7 @@ None if the request is discarded without any effect, because its connection has 
 class Slot(msgspec.Struct, eq=False):
     """Place of one request in its connection's order of replies."""
 
-    connection: "Connection"
+    connection: Connection
     xid: int
     received_at: float
 

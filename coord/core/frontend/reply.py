@@ -55,7 +55,7 @@ class ReplyContext:
 
     def reply_to(
         self, connection: Connection, operation: Operation, xid: int, frame: bytes, backend: object = None
-    ) -> "Reply":
+    ) -> Reply:
         """Return the `Reply` for a request that is being served, and tell the listener about the request."""
         observer = None if self.listener is None else self.listener.on_request(connection.caller, operation, frame)
         return Reply(self, connection, xid, observer, backend)
@@ -81,7 +81,7 @@ class Reply:
         """The request's slot. A request that is answered before its handler returns needs none."""
         self._is_answered = False
 
-    def run(self, handler: "Handler", request: Request) -> None:
+    def run(self, handler: Handler, request: Request) -> None:
         """Call the handler of the request, and reserve the request's slot unless the handler has answered."""
         try:
             handler(request, self)

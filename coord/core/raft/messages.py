@@ -183,7 +183,7 @@ class RecoveringReply(WireStruct, frozen=True, tag=12):
     """Integrity of the sender; never INTACT."""
     incarnation: Number
     """Incarnation of the sender, greater than 0."""
-    reply: "Reply"
+    reply: Reply
 
     @property
     def term(self) -> Term:

@@ -23,6 +23,6 @@ class Stored(msgspec.Struct, frozen=True):
     """Local values of this member, by key (`Log.keep`). They are not replicated."""
 
     @classmethod
-    def nothing(cls) -> "Stored":
+    def nothing(cls) -> Stored:
         """Return the state of an empty disk."""
         return cls(HardState(Term(0), None), [])

@@ -42,7 +42,7 @@ needs 2³⁹ messages, or 6 TB, to reach that term.
 """
 
 
-def check(raft: "Raft", sender: MemberId, message: Message) -> None:
+def check(raft: Raft, sender: MemberId, message: Message) -> None:
     """Raise `MalformedMessage` if no correct member can have sent this message."""
     if message.term != raft.term:
         if message.term < raft.term:
@@ -80,14 +80,14 @@ def check(raft: "Raft", sender: MemberId, message: Message) -> None:
             pass  # no other field can contradict our state
 
 
-def _check_leader(raft: "Raft", sender: MemberId, message: Message) -> None:
+def _check_leader(raft: Raft, sender: MemberId, message: Message) -> None:
     """Check that no other member leads this term (Election Safety; Raft paper, section 5.2)."""
     leader = raft.leader
     if leader != sender and leader is not None and message.term == raft.term:
         raise MalformedMessage(f"it claims to lead term {raft.term}, in which member {leader} is the leader")
 
 
-def _check_reply(raft: "Raft", leader: Leader, message: AppendReply) -> None:
+def _check_reply(raft: Raft, leader: Leader, message: AppendReply) -> None:
     _check_round(leader, message)
     if not raft.log.is_boundary(message.match_index):
         raise MalformedMessage(
@@ -96,7 +96,7 @@ def _check_reply(raft: "Raft", leader: Leader, message: AppendReply) -> None:
         )
 
 
-def _check_rejection(raft: "Raft", leader: Leader, sender: MemberId, message: AppendRejected) -> None:
+def _check_rejection(raft: Raft, leader: Leader, sender: MemberId, message: AppendRejected) -> None:
     """Check that the leader can have sent the rejected Append, and that the hint lets it step back."""
     _check_round(leader, message)
     log = raft.log
@@ -118,7 +118,7 @@ def _check_round(leader: Leader, message: AppendReply | AppendRejected) -> None:
         raise MalformedMessage(f"it confirms round {message.round}, and the newest is {leader.round}")
 
 
-def _check_append(raft: "Raft", message: Append) -> None:
+def _check_append(raft: Raft, message: Append) -> None:
     """Check the entries: the leader's log and this member's log may diverge only at boundaries between entry batches,
     and only after the last committed entry (Raft paper, sections 5.3 and 5.4)."""
     log = raft.log
@@ -159,7 +159,7 @@ def _check_append(raft: "Raft", message: Append) -> None:
                 raise MalformedMessage(f"it commits index {index}, which is inside an entry batch")
 
 
-def _check_overlap(raft: "Raft", batches: tuple[EntryBatch, ...], match_index: Index) -> None:
+def _check_overlap(raft: Raft, batches: tuple[EntryBatch, ...], match_index: Index) -> None:
     """Check entry batches that overlap with our log. `match_index`: last index up to which the leader has confirmed our
     log."""
     log = raft.log
@@ -173,7 +173,7 @@ def _check_overlap(raft: "Raft", batches: tuple[EntryBatch, ...], match_index: I
             return
 
 
-def _check_log_id(raft: "Raft", log_id: LogId) -> None:
+def _check_log_id(raft: Raft, log_id: LogId) -> None:
     """Check that `log_id` can be a boundary in the log of a leader that has all committed entries."""
     log = raft.log
     index = log_id.index

@@ -56,7 +56,7 @@ class ReadChunk(msgspec.Struct, frozen=True, gc=False):
     """Read up to `length` bytes from `offset` of the snapshot file at `log_id`. If this member's file has another id
     than `id`, read from the beginning of the file."""
 
-    requester: "MemberId | OnChunk"
+    requester: MemberId | OnChunk
     """The member that asked, or the function that answers a client's request. Returned with the answer."""
     log_id: LogId
     id: int
@@ -99,7 +99,7 @@ class ReadProof(msgspec.Struct, frozen=True, gc=False):
     """Compute the proof that a client has requested about the log up to `committed`. `ProveRequest` describes
     `old_size`."""
 
-    answer: "Callable[[LogProof | Index], None]"
+    answer: Callable[[LogProof | Index], None]
     """Called with the proof. If the proof needs deleted entries, it is called with the last deleted index instead."""
     committed: Index
     old_size: int
@@ -178,7 +178,7 @@ class ChunkRead(msgspec.Struct, frozen=True, gc=False):
     """Bytes that were requested with `ReadChunk`; `size` is the size of the file. No data and size 0 mean that the file
     no longer exists."""
 
-    requester: "MemberId | OnChunk"
+    requester: MemberId | OnChunk
     log_id: LogId
     id: int
     size: int

@@ -72,7 +72,7 @@ class MultiDone(msgspec.Struct, gc=False):
     """Results of a multi: one (opcode, outcome) per operation, in order. A znode in an outcome has its state right
     after that operation."""
 
-    results: "list[tuple[int, Outcome]]"
+    results: list[tuple[int, Outcome]]
 
     body: bytes | None = None
     """Cache of `multi_body`: the state remembers the reply to a numbered multi, and the client's server sends it."""

@@ -58,7 +58,7 @@ class Entry:
     """Value of a constant, or default of a field."""
 
     bases: tuple[str, ...] = ()
-    members: tuple["Entry", ...] = ()
+    members: tuple[Entry, ...] = ()
 
     inherited_from: str | None = None
     """The public base class that also has this member in its entry."""

@@ -29,7 +29,7 @@ def refuse_member_without_cluster(settings: Settings, files: ReadableFiles) -> N
         return
     try:
         identity = read_identity(files)
-    except (StorageError, OSError):
+    except StorageError, OSError:
         return  # the server reports such an error when it opens the directory
     if identity is None or not identity.cluster:
         raise ConfigError(

@@ -73,7 +73,7 @@ class AuditLog:
         self._stalls_at = inf
         """Monotonic time at which the present write has taken too long; infinity between writes."""
 
-    def __enter__(self) -> "AuditLog":
+    def __enter__(self) -> AuditLog:
         self._thread.start()
         return self
 

@@ -134,7 +134,7 @@ class HttpServer:
             with scope:
                 async with stream:
                     await self._serve_request(stream)
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
+        except trio.BrokenResourceError, trio.ClosedResourceError:
             pass  # the client disconnected
         finally:
             self._connections.pop(scope, None)

@@ -66,7 +66,7 @@ class Acceptor:
             self._clients.poll.remove(listener)
         listener.close()
 
-    def pause(self, listener: "_Listener") -> None:
+    def pause(self, listener: _Listener) -> None:
         """Stop accepting from `listener` for `ACCEPT_PAUSE`, because no file descriptor is left. The waiting
         connections would otherwise wake the hub continuously."""
         self._clients.poll.remove(listener.socket)
@@ -124,7 +124,7 @@ class _Listener:
             except ConnectionAbortedError:
                 stale += 1
                 continue
-            except (BlockingIOError, InterruptedError):
+            except BlockingIOError, InterruptedError:
                 break
             except OSError as error:
                 # Most likely the process has no file descriptors left. The client stays in the backlog and is accepted

@@ -76,7 +76,7 @@ def receive(sock: socket.socket, size: int) -> bytes | None:
     view = _read_buffer.view
     try:
         return view[: sock.recv_into(view, size)].tobytes()
-    except (BlockingIOError, InterruptedError):
+    except BlockingIOError, InterruptedError:
         return None
     except OSError:
         return b""
@@ -113,7 +113,7 @@ class SendBuffer:
             return self.size - len(self._unsent[0]) <= self._limit
         try:
             sent = self._socket.send(data)
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             sent = 0
         except OSError:
             return False
@@ -137,7 +137,7 @@ class SendBuffer:
                     sent -= len(rest.popleft())
                 if sent:
                     rest[0] = _slice_unsent(memoryview(rest[0]), sent)
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             return True
         except OSError:
             return False
@@ -165,15 +165,15 @@ def _slice_unsent(piece: memoryview, sent: int) -> bytes | memoryview:
 class ClientOwner(Protocol):
     """The methods of `coord.server.network.clients.ClientSockets` that a client's socket calls."""
 
-    def on_first_bytes(self, client: "ClientSocket", data: bytes, batch: list[Input]) -> int: ...
+    def on_first_bytes(self, client: ClientSocket, data: bytes, batch: list[Input]) -> int: ...
 
-    def want_write(self, client: "ClientSocket", on: bool) -> None: ...
+    def want_write(self, client: ClientSocket, on: bool) -> None: ...
 
-    def on_drained(self, client: "ClientSocket") -> None: ...
+    def on_drained(self, client: ClientSocket) -> None: ...
 
-    def drop(self, client: "ClientSocket") -> None: ...
+    def drop(self, client: ClientSocket) -> None: ...
 
-    def drop_failed(self, client: "ClientSocket") -> None: ...
+    def drop_failed(self, client: ClientSocket) -> None: ...
 
 
 class ClientSocket:
@@ -336,9 +336,9 @@ class ClientSocket:
 class PeerOwner(Protocol):
     """The methods of `coord.server.network.peers.PeerSockets` that a link's socket calls."""
 
-    def want_peer_write(self, peer: "PeerSocket", on: bool) -> None: ...
+    def want_peer_write(self, peer: PeerSocket, on: bool) -> None: ...
 
-    def lose_peer(self, peer: "PeerSocket") -> None: ...
+    def lose_peer(self, peer: PeerSocket) -> None: ...
 
     def refuse_peer(self, member: MemberId, reason: str) -> None: ...
 

@@ -145,7 +145,7 @@ class Versions(NamedTuple):
     lowest: int
     highest: int
 
-    def common(self, others: "Versions") -> int | None:
+    def common(self, others: Versions) -> int | None:
         """Return the highest common version, or None.
 
         >>> Versions(1, 3).common(Versions(2, 9)), Versions(1, 1).common(Versions(2, 2))

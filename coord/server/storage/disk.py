@@ -47,7 +47,7 @@ class _SummaryRequest(NamedTuple):
     snapshot thread."""
 
     log_id: LogId
-    answer: "SimpleQueue[LogSummary]"
+    answer: SimpleQueue[LogSummary]
 
 
 class _RemoveSegments(NamedTuple):

@@ -150,7 +150,7 @@ class HistoryFiles:
         try:
             body = self._read_body(request.head)
             return HistoryRead(body, decode_body(request.head, body))
-        except (ValueError, FileNotFoundError):
+        except ValueError, FileNotFoundError:
             return HistoryRead(None, is_damaged=True)
         except OSError as error:
             return HistoryRead(None, is_disk_error=error.errno not in _SHORTAGES)

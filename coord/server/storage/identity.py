@@ -65,7 +65,7 @@ def read_identity(files: ReadableFiles) -> Identity | None:
         if values["format"] > FORMAT:  # checked first, because the other fields may have changed
             raise NewerFormat(files.directory, values["format"], FORMAT)
         identity = Identity(**values)
-    except (ValueError, TypeError, KeyError, AttributeError):
+    except ValueError, TypeError, KeyError, AttributeError:
         raise CorruptIdentity(files.directory, IDENTITY_NAME, "is malformed") from None
     if check != _compute_checksum(identity):
         raise CorruptIdentity(files.directory, IDENTITY_NAME, "does not match its checksum")

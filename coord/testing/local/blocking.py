@@ -21,7 +21,7 @@ from coord.testing.local.loop_thread import LoopThread
 
 
 @contextmanager
-def open_cluster(directory: Path, size: int = 3, options: Sequence[str] = ()) -> Iterator["Cluster"]:
+def open_cluster(directory: Path, size: int = 3, options: Sequence[str] = ()) -> Iterator[Cluster]:
     """Run a cluster of real server processes, to test how an application handles crashes and network partitions.
 
     The `with` block begins when all members accept sessions. The members are killed when it ends, or when your process

@@ -54,7 +54,7 @@ class NoLeader(Exception):
 @asynccontextmanager
 async def running(
     directory: Path, size: int = 3, options: Sequence[str] = (), *, timeout: float = DEFAULT_TIMEOUT
-) -> AsyncIterator["LocalCluster"]:
+) -> AsyncIterator[LocalCluster]:
     """Run a cluster on free ports with a network that can be partitioned. Its members are killed at the end.
 
     `LocalCluster` explains `options` and `timeout`.

@@ -21,7 +21,7 @@ class LoopThread(Generic[T]):
     anyio's blocking portal cannot be used: it refuses calls from a thread in which trio runs, as in a test on trio.
     """
 
-    def __init__(self, main: Callable[["LoopThread[T]"], Awaitable[object]], name: str) -> None:
+    def __init__(self, main: Callable[[LoopThread[T]], Awaitable[object]], name: str) -> None:
         self.started: Future[T] = Future()
         """Future for the object that `main` passes to `offer`. It has an exception if `main` ended before that."""
 

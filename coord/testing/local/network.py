@@ -127,7 +127,7 @@ class Network:
                     pumps.start_soon(self._pump, acceptor, dialler, back)
 
     async def _pump(
-        self, source: trio.SocketStream, sink: trio.SocketStream, direction: "_Direction", beginning: bytes = b""
+        self, source: trio.SocketStream, sink: trio.SocketStream, direction: _Direction, beginning: bytes = b""
     ) -> None:
         """Copy `beginning`, and then all data from `source` and the end of its stream, to `sink`.
 

@@ -60,7 +60,7 @@ class Host:
         _, parent, *_ = with_parents(trio.lowlevel.current_task())
         self.tasks.add(parent)
 
-    async def dial(self, address: Address) -> "SimulatedSocket":
+    async def dial(self, address: Address) -> SimulatedSocket:
         """Open a connection for the client library. Raises `ConnectionRefusedError` if the server is down."""
         self.tasks.add(trio.lowlevel.current_task())
         if self.is_off:

@@ -37,7 +37,7 @@ TIME_LIMIT: Final = 3600.0
 @asynccontextmanager
 async def simulated(
     seed: int = 0, servers: int = 3, *, time_limit: float = TIME_LIMIT, start: datetime | None = None
-) -> AsyncIterator["SimulatedWorld"]:
+) -> AsyncIterator[SimulatedWorld]:
     """Simulate a cluster and its clients in virtual time, to test an application under faults quickly and repeatably.
 
     The `async with` block begins when the cluster has a leader. Inside it, trio's clock is virtual for all tasks, and

@@ -63,7 +63,7 @@ class Keeper:
     """A running ZooKeeper server."""
 
     address: str
-    process: "subprocess.Popen[bytes]"
+    process: subprocess.Popen[bytes]
 
 
 @contextlib.contextmanager

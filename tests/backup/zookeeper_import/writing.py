@@ -56,7 +56,7 @@ class SnapshotFile:
         mzxid: int | None = None,
         mtime_ms: int | None = None,
         aversion: int = 0,
-    ) -> "SnapshotFile":
+    ) -> SnapshotFile:
         mzxid = zxid if mzxid is None else mzxid
         mtime_ms = time_ms if mtime_ms is None else mtime_ms
         self.content += text("" if path == "/" else path) + text(data) + struct.pack(">q", acl)

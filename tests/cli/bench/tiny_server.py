@@ -125,7 +125,7 @@ def serve(server: TinyServer, listener: socket.socket, stop: socket.socket) -> N
                 if server.has_closed:
                     server.has_closed = False
                     raise EOFError
-            except (OSError, EOFError):
+            except OSError, EOFError:
                 del splitters[each]
                 each.close()
     for each in splitters:

@@ -133,7 +133,7 @@ async def test_alias_is_no_near_miss() -> None:
 
 class Camel(pydantic.BaseModel, alias_generator=to_camel, populate_by_name=True):
     rate_limit: int = 10
-    sub_trees: list["Camel"] = []
+    sub_trees: list[Camel] = []
 
 
 async def test_name_of_a_field_may_stand_for_its_alias() -> None:

@@ -102,7 +102,7 @@ class Order:
 
 @dataclass
 class Branch:
-    branches: "list[Branch]"
+    branches: list[Branch]
 
 
 NOON = datetime(2026, 5, 1, 12, tzinfo=UTC)

@@ -24,7 +24,7 @@ MANY = 200
 
 
 @contextmanager
-def counting_client_lines() -> Iterator["count[int]"]:
+def counting_client_lines() -> Iterator[count[int]]:
     """Count the lines that the SDK executes, without those of the event loop and of the server."""
     lines = count()
 

@@ -600,7 +600,7 @@ def test_lock_never_has_too_many_holders(kinds: list[MakeLock], seed: int) -> No
                             await anyio.sleep(rng.random() * 4)
                         finally:
                             holders.remove(kind)
-                except (LockLost, WaitTimeout, SessionExpired, ConnectionLost):
+                except LockLost, WaitTimeout, SessionExpired, ConnectionLost:
                     await anyio.sleep(rng.random())
 
     @on_both_backends

@@ -260,7 +260,7 @@ async def test_holder_does_not_write_after_an_expiry_at_any_request(name: str, m
 
             try:
                 await WRITES[name](scene)
-            except (SessionExpired, LockLost, ConnectionLost):
+            except SessionExpired, LockLost, ConnectionLost:
                 assert expiry.has_happened
             except ChangeRefused:
                 pass  # a single server accepts the request, but can neither grow nor pass its leadership on

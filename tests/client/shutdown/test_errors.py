@@ -209,7 +209,7 @@ async def hang_in_a_retry_of_the_cleanup(fail: Fail) -> None:
 async def hang_below_other_clauses(fail: Fail) -> None:
     try:
         await hang_in_finally(fail)
-    except (KeyError, asyncio.QueueEmpty):
+    except KeyError, asyncio.QueueEmpty:
         pass
     except Failed:
         await anyio.sleep(0)
@@ -262,7 +262,7 @@ async def catch_in_a_caller(fail: Fail) -> None:
         await hang_in_an_exit(fail)
     except KeyError:
         raise
-    except (ValueError, Exception):
+    except ValueError, Exception:
         pass
 
 

@@ -34,7 +34,7 @@ def client(server: str) -> Iterator[Client]:
 
 
 @contextmanager
-def running(program: Callable[[str], None], server: str) -> Iterator["subprocess.Popen[str]"]:
+def running(program: Callable[[str], None], server: str) -> Iterator[subprocess.Popen[str]]:
     """Run a Python process that treats warnings as errors, as the test suite does."""
     call = f"import sys, {sync_programs.__name__} as programs; programs.{program.__name__}(sys.argv[1])"
     # Since 3.12, Python warns of each fork in a process with threads. These programs fork on purpose.
@@ -46,7 +46,7 @@ def running(program: Callable[[str], None], server: str) -> Iterator["subprocess
             process.kill()
 
 
-def end_of(process: "subprocess.Popen[str]") -> tuple[int, str, str]:
+def end_of(process: subprocess.Popen[str]) -> tuple[int, str, str]:
     """Exit status, output and error output of the process."""
     output, errors = process.communicate(timeout=WAIT_TIMEOUT)
     return process.returncode, output, errors

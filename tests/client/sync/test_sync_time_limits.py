@@ -57,7 +57,7 @@ def interrupted_at(point: int, *, spared: str = "") -> Iterator[list[str]]:
             places.append(f"{event} in {code.co_qualname}, line {frame.f_lineno}")
             raise TimeIsUp
 
-    def on_ignored(ignored: "sys.UnraisableHookArgs") -> None:
+    def on_ignored(ignored: sys.UnraisableHookArgs) -> None:
         if ignored.exc_type is not TimeIsUp:
             report(ignored)
 

@@ -107,7 +107,7 @@ def request(port: int, path: str, body: bytes | None = None) -> str | None:
     try:
         with _opener.open(f"http://{LOOPBACK}:{port}{path}", body, HTTP_TIMEOUT) as response:
             return str(response.read().decode())
-    except (OSError, HTTPException):
+    except OSError, HTTPException:
         return None
 
 

@@ -70,7 +70,7 @@ class Context:
     """Paths that at some time had an ACL other than the open one."""
 
     @classmethod
-    def of(cls, steps: Sequence[Step]) -> "Context":
+    def of(cls, steps: Sequence[Step]) -> Context:
         return cls(steps, frozenset(path for step in steps if isinstance(step, Ask) for path in _restricted_by(step)))
 
     def was_restricted(self, path: str) -> bool:

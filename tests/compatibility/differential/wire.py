@@ -27,7 +27,7 @@ class Wire:
         """Send data. A broken connection is reported by `receive`."""
         try:
             self._socket.sendall(data)
-        except (BrokenPipeError, ConnectionResetError):
+        except BrokenPipeError, ConnectionResetError:
             return
 
     def receive(self) -> bytes | None:

@@ -68,11 +68,11 @@ class Disk:
         self.done = 0
         self._log = None  # recovery has rewritten the files
 
-    def copy(self) -> "Disk":
+    def copy(self) -> Disk:
         """Return a copy of the data directory of a stopped member."""
         return Disk(self.stored, snapshots=list(self.snapshots))
 
-    def lose(self, older: "Disk", integrity: Integrity) -> None:
+    def lose(self, older: Disk, integrity: Integrity) -> None:
         """Replace the content of a stopped member's disk by an older copy. The member finds out at its start."""
         self.lost = self.lost or self.stored
         self.stored = structs.replace(older.stored, integrity=max(integrity, self.stored.integrity))
@@ -215,7 +215,7 @@ class Cluster:
             return False
         try:
             raft.change_members(configuration, self.now)
-        except (CannotPropose, ChangeUnderWay):
+        except CannotPropose, ChangeUnderWay:
             return False
         return True
 

@@ -31,7 +31,7 @@ class NetworkProfile:
     retirements: float = 0.0
 
     @classmethod
-    def draw(cls, rng: Random) -> "NetworkProfile":
+    def draw(cls, rng: Random) -> NetworkProfile:
         """Draw a profile. Each kind of fault is on or off, with a random strength."""
 
         def some(probability: float, strongest: float) -> float:

@@ -94,7 +94,7 @@ class MachineWorld:
         self.clock_ms += milliseconds
         self.apply()
 
-    def session(self, timeout_ms: int = 10_000, address: str = "10.0.0.1", name: str = "") -> "Client":
+    def session(self, timeout_ms: int = 10_000, address: str = "10.0.0.1", name: str = "") -> Client:
         session = self.do(make.create_session(timeout_ms, address, name))
         assert isinstance(session, Lease)
         return Client(self, session.id, session.epoch)

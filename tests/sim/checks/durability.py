@@ -47,7 +47,7 @@ class Durable:
         """State that recovery would find if no write is in progress."""
         return Stored(self.hard_state, self.batches, self.start, self.snapshot, integrity=self.integrity)
 
-    def copy(self) -> "Durable":
+    def copy(self) -> Durable:
         """Return a copy of the model, for a copy of the disk."""
         return replace(self, batches=list(self.batches), snapshots=list(self.snapshots), doubtful_from=inf)
 
@@ -122,7 +122,7 @@ class Durable:
         if theirs.term < ours.term or (theirs.term == ours.term and ours.voted_for not in (None, theirs.voted_for)):
             raise Violation("term and vote survive", f"member {member} had {ours} on disk, recovered {theirs}")
 
-    def recovered(self, found: Stored) -> "Durable":
+    def recovered(self, found: Stored) -> Durable:
         """Return the model for the restarted process."""
         older = [log_id for log_id in self.snapshots if log_id.index < found.snapshot.index]
         newest = [found.snapshot] if found.snapshot != BEGINNING else []

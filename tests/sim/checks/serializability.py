@@ -55,10 +55,10 @@ class Call:
     """Path and token of the grant whose fence the call has. The path is not enough: a waiter that joins again after
     its session has expired can get the same path."""
 
-    last: "Run | None" = None
+    last: Run | None = None
     """Latest run of the function."""
 
-    committed: "Run | None" = None
+    committed: Run | None = None
     zxid: int = 0
     """Zxid of the transaction that contains `committed`."""
 

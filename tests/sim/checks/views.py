@@ -22,7 +22,7 @@ class ProcessView(NamedTuple):
     chain: ChainBackend
 
     @classmethod
-    def of(cls, server: Server, replica: Replica) -> "ProcessView":
+    def of(cls, server: Server, replica: Replica) -> ProcessView:
         frontend = replica.frontend
         gates = frontend._output.gates
         assert isinstance(gates.barrier, ChainBackend), "the chain decides which output waits"

@@ -28,7 +28,7 @@ class Register:
     ("present",) for an existence test, ("refused", code).
     """
 
-    def __init__(self, znode: "Znode" = None) -> None:
+    def __init__(self, znode: Znode = None) -> None:
         self.initial: State = (znode,)
 
     def apply(self, state: State, operation: Operation) -> State | None:

@@ -56,7 +56,7 @@ class _Event:
 
     __slots__ = ("after", "before", "bit", "operation", "partner")
 
-    def __init__(self, operation: Operation, bit: int, partner: "_Event | None", is_call: bool) -> None:
+    def __init__(self, operation: Operation, bit: int, partner: _Event | None, is_call: bool) -> None:
         self.operation = operation
         self.bit = bit if is_call else 0
         self.partner = partner

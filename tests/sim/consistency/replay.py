@@ -83,7 +83,7 @@ class LostWrite:
     """An operation whose request was not answered."""
 
     record: Record
-    others: list["LostWrite"] = field(default_factory=list)
+    others: list[LostWrite] = field(default_factory=list)
     """The other operations of the same multi."""
 
 

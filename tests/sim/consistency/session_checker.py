@@ -34,10 +34,10 @@ class SessionChecker:
     child_watches: dict[str, int] = field(default_factory=dict)
     """Parent's pzxid at the time when the watch was set with getChildren, by path."""
 
-    persistent: dict[str, "WatchCounter"] = field(default_factory=dict)
+    persistent: dict[str, WatchCounter] = field(default_factory=dict)
     """Events of each persistent watch on this connection, by path."""
 
-    recursive: dict[str, dict[str, "WatchCounter"]] = field(default_factory=dict)
+    recursive: dict[str, dict[str, WatchCounter]] = field(default_factory=dict)
     """Events of each recursive watch on this connection, by path of the watch, then by path of the event."""
 
     def on_reply(self, zxid: int) -> None:
@@ -110,7 +110,7 @@ class SessionChecker:
         for counters in self.recursive.values():
             counters.clear()
 
-    def _counters(self, path: str) -> list["WatchCounter"]:
+    def _counters(self, path: str) -> list[WatchCounter]:
         """Return the counters of all persistent watches that report every change of `path`."""
         counters = [
             below.setdefault(path, WatchCounter()) for top, below in self.recursive.items() if _is_below(path, top)

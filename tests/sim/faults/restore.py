@@ -49,7 +49,7 @@ class Beginning(NamedTuple):
     machine: Machine | None
 
     @classmethod
-    def nothing(cls) -> "Beginning":
+    def nothing(cls) -> Beginning:
         return cls(BEGINNING, {}, None)
 
 

@@ -52,7 +52,7 @@ Difference = Callable[[Znodes], object]
 class Program:
     client: Client
     host: Host
-    world: "WorkloadWorld"
+    world: WorkloadWorld
     connect: Callable[[Host], AbstractAsyncContextManager[Client]]
     """Opens a further client with the same servers and options."""
     _count: int = 0

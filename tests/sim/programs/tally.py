@@ -70,7 +70,7 @@ class Tally:
     unanswered: int = 0
     """Additions that may or may not count."""
 
-    def judge(self, value: int, world: "WorkloadWorld", *, may_lack: bool) -> None:
+    def judge(self, value: int, world: WorkloadWorld, *, may_lack: bool) -> None:
         """Check a value of the counter."""
         if value > self.answered + self.unanswered + len(world.cluster.invariants.merges.forgotten):
             raise Violation("an addition counts once", f"{value} of {self.answered}, and {self.unanswered} unanswered")
@@ -78,7 +78,7 @@ class Tally:
             raise Violation("no answered addition is lost", f"the counter has {value} of {self.answered}")
 
 
-def judge(world: "WorkloadWorld", machine: Machine, marks: Container[str]) -> None:
+def judge(world: WorkloadWorld, machine: Machine, marks: Container[str]) -> None:
     """Check the final state of a member. `marks`: the situations that the trace has marked."""
     may_lack = any(loss in marks for loss in LOSSES)
     world.tally.judge(count_in(machine.znodes), world, may_lack=may_lack)
@@ -90,7 +90,7 @@ def judge(world: "WorkloadWorld", machine: Machine, marks: Container[str]) -> No
         raise Violation("no answered element is lost", f"the set lacks {len(lost)} of {len(world.elements)}: {names}")
 
 
-def carry_over(old: "WorkloadWorld", new: "WorkloadWorld", recovered: Znodes) -> None:
+def carry_over(old: WorkloadWorld, new: WorkloadWorld, recovered: Znodes) -> None:
     """Check the recovered counter, and make the recovered values the initial ones of the new cluster."""
     old.tally.judge(count_in(recovered), old, may_lack=True)  # unmerged additions are lost
     old.rounds.judge(_rounds_in(recovered), old, may_lack=True)

@@ -64,7 +64,7 @@ class SimulatedRequest(Request):
         self.is_repeated = False
         """Whether this write has lost a connection, so that it may have been sent more than once."""
 
-    def __await__(self) -> Generator[Any, None, None]:
+    def __await__(self) -> Generator[Any]:
         if self.session is not None:
             yield from self.session.wait_for_outcome(self).__await__()
 
@@ -95,7 +95,7 @@ class CheckedSession:
     """A `Session` together with its `SessionObserver`."""
 
     def __init__(
-        self, host: Host, members: Iterable[int], timeout: float, world: "WorkloadWorld", *, numbers_writes: bool
+        self, host: Host, members: Iterable[int], timeout: float, world: WorkloadWorld, *, numbers_writes: bool
     ) -> None:
         rng = host.rng
         self.session = Session(

@@ -35,7 +35,7 @@ class AnyioThreads:
             ANYIO_THREADS.require("item" in type(workers[0]).run.__code__.co_varnames)
             # A call moves from the queue into the thread's variable, so read the queue first.
             busy = {worker: list(worker.queue.queue.copy()) for worker in workers if worker.queue.unfinished_tasks}
-        except (KeyError, AttributeError, TypeError):
+        except KeyError, AttributeError, TypeError:
             # A program that has made no call in these threads lacks nothing.
             ANYIO_THREADS.require(not any(type(each).__module__.startswith("anyio.") for each in threading.enumerate()))
             return []

@@ -58,7 +58,7 @@ class AsyncioBackend:
         task = asyncio.current_task(self._loop)
         return -inf if task is not None and task.cancelling() else self._find_deadline()
 
-    def new_shield(self, deadline: float) -> "_Shield":
+    def new_shield(self, deadline: float) -> _Shield:
         return _Shield(self._scope_class(shield=True), self.clock, deadline)
 
     def open_block(self, grant: GrantState, *, tracks_work: bool = True) -> Block:

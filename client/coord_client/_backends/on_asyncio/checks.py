@@ -105,10 +105,10 @@ async def _is_waiter_found(loop: asyncio.AbstractEventLoop, wait: Callable[[Futu
 
 def _is_waiting_generator_found() -> bool:
     @types.coroutine
-    def pause() -> Generator[None, None, None]:
+    def pause() -> Generator[None]:
         yield
 
-    async def generate() -> AsyncGenerator[None, None]:
+    async def generate() -> AsyncGenerator[None]:
         await pause()
         yield
 

@@ -133,7 +133,7 @@ def _is_valid(field: _Field, term: str) -> bool:
 
     try:
         CronSim(" ".join(term if each is field else "*" for each in _FIELDS), printable_time(0))
-    except (CronSimError, ValueError):
+    except CronSimError, ValueError:
         return False
     return True
 

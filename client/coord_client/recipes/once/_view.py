@@ -130,7 +130,7 @@ class JobView:
         data = claim._replace(write=[stat.czxid, stat.version + 1]).encode()
         try:
             await self._client.transaction(*checks, Set(self._path, data, stat.version))
-        except (BadVersion, NoNode):
+        except BadVersion, NoNode:
             return False
         finally:
             self._record = None

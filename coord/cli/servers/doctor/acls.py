@@ -137,7 +137,7 @@ async def _was_root_open(client: Client) -> bool:
     """Return whether the history shows a time when the root was open; False if the history cannot be read."""
     try:
         changes = await Admin(client).history.changes(ROOT, max_data_bytes=0)
-    except (ExtensionUnavailable, NoAuth):
+    except ExtensionUnavailable, NoAuth:
         return False
     old_acls = [change.old.acl for change in changes.items if change.old and change.old.acl]
     return any(open_entry(acl) for acl in old_acls)

@@ -25,7 +25,7 @@ TLS_ALERT: Final = b"\x15\x03"
 USE_CLIENT_PORT: Final = "give --servers the address for clients: the server's setting `client`, by default port 2181"
 
 
-def diagnose_connection(address: Address, tls: "TlsContext | None", timeout: float) -> Finding:
+def diagnose_connection(address: Address, tls: TlsContext | None, timeout: float) -> Finding:
     """Return a finding that says why a server gives no status. The call blocks, so run it in a thread."""
     check = f"server {address}"
     try:
@@ -78,9 +78,7 @@ def _evaluate_answer(answer: bytes | None, timeout: float) -> tuple[str, str]:
     return f"another service listens at this port: it answers {answer[:40]!r}", USE_CLIENT_PORT
 
 
-def _check_tls(
-    address: Address, tls: "TlsContext | None", timeout: float, *, speaks_plain_text: bool
-) -> Finding | None:
+def _check_tls(address: Address, tls: TlsContext | None, timeout: float, *, speaks_plain_text: bool) -> Finding | None:
     """Return a finding that names the TLS setting that prevents a connection, or None if TLS is not the cause."""
     check = f"tls {address}"
     # If the user gave no TLS options, a context that trusts no CA shows whether the server presents a certificate.
@@ -139,7 +137,7 @@ def _try_handshake(address: Address, tls: TlsContext, timeout: float) -> OSError
     return None
 
 
-def _read_first_answer(address: Address, tls: "TlsContext | None", timeout: float) -> bytes | None:
+def _read_first_answer(address: Address, tls: TlsContext | None, timeout: float) -> bytes | None:
     """Return the first bytes of the answer to `QUESTION`: b"" if the connection ends, and None after the timeout."""
     try:
         with open_socket(address, timeout, tls) as connection:

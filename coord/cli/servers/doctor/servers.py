@@ -166,7 +166,7 @@ async def _measure(cluster: ClusterOptions, probe: Probe, timeout: float) -> Non
         async with cluster.at(probe.address).connect(session_timeout=2 * timeout, connect_timeout=timeout) as client:
             probe.round_trip = await _measure_round_trip(client)
             await _refresh_disk_status(client, probe)
-    except (CoordError, trio.TooSlowError):
+    except CoordError, trio.TooSlowError:
         probe.failure = bad(
             f"server {probe.address}",
             f"it answers, but serves no session within {timeout:.2g} s",

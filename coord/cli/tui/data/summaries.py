@@ -199,5 +199,5 @@ def _decode_json(data: bytes, shape: type[T]) -> T | None:
     """Return JSON data that has this shape, or else None. Any client can write the znodes of a recipe."""
     try:
         return msgspec.convert(json.loads(data), shape)
-    except (ValueError, RecursionError, msgspec.ValidationError):
+    except ValueError, RecursionError, msgspec.ValidationError:
         return None

@@ -46,7 +46,7 @@ class ChangedZnode:
     changes: list[PastChange] = field(default_factory=list)
     """The znode's own changes, the newest first; empty if the znode is busy."""
 
-    children: dict[str, "ChangedZnode"] = field(default_factory=dict)
+    children: dict[str, ChangedZnode] = field(default_factory=dict)
     """Children by their names; empty if the directory is busy."""
 
     is_busy_directory: bool = False

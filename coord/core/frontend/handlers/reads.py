@@ -207,7 +207,7 @@ class ReadHandler:
             end = _PATH + _unpack_size(frame, BODY)[0]
             path = frame[_PATH:end].decode()
             watch = frame[end]
-        except (struct_error, IndexError, UnicodeDecodeError):  # the path is null, truncated, or not UTF-8
+        except struct_error, IndexError, UnicodeDecodeError:  # the path is null, truncated, or not UTF-8
             request = GetDataRequest.decode(frame, BODY)
             path = request.path
             watch = request.watch

@@ -106,7 +106,7 @@ class TargetMembers(msgspec.Struct, frozen=True, array_like=True):
             and all(info.address in ("", addresses.get(info.member)) for info in self.infos)
         )
 
-    def without_votes_for(self, absent: Collection[MemberId]) -> "TargetMembers":
+    def without_votes_for(self, absent: Collection[MemberId]) -> TargetMembers:
         """Return this target with the voters in `absent` as learners that await their votes."""
         return replace(
             self,
@@ -124,13 +124,13 @@ _encode = msgspec.msgpack.Encoder().encode
 _decode_members = msgspec.msgpack.Decoder(tuple[Membership, list[list[Any]], TargetMembers | None, str, Index]).decode
 
 
-def encode_members(members: "Members") -> bytes:
+def encode_members(members: Members) -> bytes:
     """Encode the complete `Members`, for snapshots and digests."""
     announced = [(member, *addresses) for member, addresses in sorted(members.announced.items())]
     return _encode((members.membership, announced, members.target, members.failure, members.version))
 
 
-def decode_members(data: bytes) -> "Members":
+def decode_members(data: bytes) -> Members:
     """Decode `Members`. Raises `msgspec.MsgspecError`."""
     membership, announced, target, failure, version = _decode_members(data)
     known = {MemberId(member): Addresses(*addresses) for member, *addresses in announced}

@@ -144,7 +144,7 @@ class _StoredRows(Sequence[Row]):
         """Large values of these chunks, by the index of the row and by whether the row's write has replaced them."""
 
     @cached_property
-    def _decoder(self) -> "msgspec.msgpack.Decoder[Row]":
+    def _decoder(self) -> msgspec.msgpack.Decoder[Row]:
         acls = _decode_acls(self._stored.acls)
         if self._stored.long_acls:
             for index, acl in _decode_long_acls(self._stored.long_acls).items():
@@ -292,7 +292,7 @@ def decode_head(data: bytes) -> FileHead:
     return _decode(_HEAD, data)
 
 
-def _decode(decoder: "msgspec.msgpack.Decoder[_T]", data: bytes) -> _T:
+def _decode(decoder: msgspec.msgpack.Decoder[_T], data: bytes) -> _T:
     try:
         return decoder.decode(data)
     except (msgspec.DecodeError, RecursionError) as error:

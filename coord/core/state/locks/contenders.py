@@ -160,7 +160,7 @@ def _lower_bound(lock: str) -> QueuedContender:
 
 
 def find_first(
-    lock: str, contenders: "SortedList[QueuedContender] | SortedDict[QueuedContender, _Wait]"
+    lock: str, contenders: SortedList[QueuedContender] | SortedDict[QueuedContender, _Wait]
 ) -> QueuedContender | None:
     """Return the first of `contenders` that belongs to a lock, or None."""
     contender = next(contenders.irange(_lower_bound(lock)), None)

@@ -39,7 +39,7 @@ class Releases(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     forgotten: Release | None = None
     """The newest release that the full table has dropped. It counts for all locks and owners."""
 
-    def copy(self) -> "Releases":
+    def copy(self) -> Releases:
         return Releases(dict(self.latest), self.forgotten)
 
     def record(self, lock: str, owner: str, release: Release) -> None:

@@ -99,7 +99,7 @@ class Chain(msgspec.Struct, array_like=True):
         assert all(lease.deadline_ms >= clock_ms for lease in self.leases.values()), "expired leases are removed"
         return True
 
-    def copy(self) -> "Chain":
+    def copy(self) -> Chain:
         return Chain(self.version, dict(self.leases), self.is_started)
 
     def order(self, leader: int | None) -> list[int]:

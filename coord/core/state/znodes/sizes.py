@@ -49,7 +49,7 @@ class _Sum(msgspec.Struct, gc=False):
     """Size of everything below one znode."""
 
     total: int
-    above: "_Sum | None"
+    above: _Sum | None
     """Sum of the parent; None for the root."""
 
 
@@ -61,7 +61,7 @@ class Size(NamedTuple):
     overhead_bytes: int
 
     @classmethod
-    def unpack(cls, total: int) -> "Size":
+    def unpack(cls, total: int) -> Size:
         """Return the three numbers that are packed into a sum of values of `measure_znode`."""
         return cls(total >> 2 * _BITS, total >> _BITS & _MASK, total & _MASK)
 
@@ -78,7 +78,7 @@ class Sizes:
         """Sums by path. Znodes without children have no sum."""
 
     @classmethod
-    def of(cls, znodes: Mapping[str, Znode]) -> "Sizes":
+    def of(cls, znodes: Mapping[str, Znode]) -> Sizes:
         """Compute the sizes of a whole tree."""
         sizes = cls()
         for path, znode in znodes.items():

@@ -157,7 +157,7 @@ class Znode(msgspec.Struct, frozen=True, gc=False):
         expiry: Expiry = NO_EXPIRY,
         renewed_ms: int = 0,
         due_ms: int = 0,
-    ) -> "Znode":
+    ) -> Znode:
         """Return a znode as the command with this zxid creates it: with version 0, and without children."""
         # In the order of the fields above. Keywords would add 0.2 µs, 2 % of a pipelined write (measured).
         return cls(data, acl, zxid, zxid, zxid, time_ms, time_ms, 0, 0, 0, owner, expiry, None, 0, renewed_ms, due_ms)

@@ -39,7 +39,7 @@ RESTART_DELAY: Final = 0.1
 
 
 @coroutine
-def _suspend(until: float, take_clients: bool) -> Generator[tuple[float, bool], None, None]:
+def _suspend(until: float, take_clients: bool) -> Generator[tuple[float, bool]]:
     """Suspend the driver. `Process._turn` receives the arguments as the result of `send`."""
     yield until, take_clients
 

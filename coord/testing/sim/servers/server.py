@@ -23,7 +23,7 @@ class Server:
         environment: SimulatedEnvironment,
         clock: MachineClock,
         initial_members: tuple[MemberId, ...],
-        configure: Callable[["Server", Store], ReplicaConfig],
+        configure: Callable[[Server, Store], ReplicaConfig],
         observe: Observe | None,
     ) -> None:
         """Create a machine. `configure` returns the configuration of a new process, from this server and its store."""

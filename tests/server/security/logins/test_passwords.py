@@ -138,7 +138,7 @@ async def test_command_logs_in_with_its_profile_at_all_members(tmp_path: Path) -
         first = cluster.servers.split(",")[0]
         (tmp_path / "coord.toml").write_text(f'[ann]\nservers = "{first}"\nauth = ["sasl:ann:pä:ss"]', encoding="utf-8")
 
-        async def run(*arguments: str) -> "subprocess.CompletedProcess[bytes]":
+        async def run(*arguments: str) -> subprocess.CompletedProcess[bytes]:
             environment = os.environ | {"XDG_CONFIG_HOME": str(tmp_path)}
             with trio.fail_after(TEST_TIMEOUT):
                 command = [sys.executable, "-m", "coord", *arguments]

@@ -45,7 +45,7 @@ class DeltaId(NamedTuple):
     """Sequence number of the delta: 1, 2, 3, … for each process."""
 
     @classmethod
-    def first(cls, member: int, incarnation: int, random: bytes) -> "DeltaId":
+    def first(cls, member: int, incarnation: int, random: bytes) -> DeltaId:
         """Return the id of a process's first delta."""
         return cls(member, (incarnation + int.from_bytes(random)) % (1 << 62), 1)
 
@@ -86,7 +86,7 @@ class Additions(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
     unacknowledged: dict[_Number, Addition]
     """The additions whose replies the client may lack, by the number that the client gave them."""
 
-    def joined(self, newer: "Additions") -> "Additions":
+    def joined(self, newer: Additions) -> Additions:
         """Return the additions of both records, without those whose replies the client has."""
         first = max(self.first, newer.first)
         both = self.unacknowledged | newer.unacknowledged

@@ -76,7 +76,7 @@ class RegisterTexts:
     are merged, so that a late merge does not bring them back."""
 
     @classmethod
-    def of(cls, value: Value) -> "RegisterTexts":
+    def of(cls, value: Value) -> RegisterTexts:
         """Decode a register."""
         if value.siblings is None:
             return cls({}, {})
@@ -123,7 +123,7 @@ class Sum(msgspec.Struct, frozen=True, gc=False, array_like=True, forbid_unknown
     acl_bytes: AclBytes = 0
 
     @classmethod
-    def after(cls, before: "Entry | None", write: Write) -> "Sum":
+    def after(cls, before: Entry | None, write: Write) -> Sum:
         """Return the entry that results from `before` and a write. Raises `Unsupported` if the write is invalid."""
         old = before if isinstance(before, Sum) else cls(0, 0, 0)
         if _CHANGE(write.data) is None:
@@ -140,7 +140,7 @@ class Sum(msgspec.Struct, frozen=True, gc=False, array_like=True, forbid_unknown
         """Return the value of the znode after merging this entry."""
         return Value(b"%d" % (int(value.data or 0) + self.added - self.subtracted))
 
-    def without(self, change: int) -> "Sum":
+    def without(self, change: int) -> Sum:
         """Return the entry without additions that another delta also contains. `change` is their total."""
         return Sum(self.writes, self.added - change, self.subtracted, self.acl_bytes)
 
@@ -153,7 +153,7 @@ class Highest(msgspec.Struct, frozen=True, gc=False, array_like=True, forbid_unk
     acl_bytes: AclBytes = 0
 
     @classmethod
-    def after(cls, before: "Entry | None", write: Write) -> "Highest":
+    def after(cls, before: Entry | None, write: Write) -> Highest:
         if _NUMBER(write.data) is None:
             raise Unsupported(f"{_quote(write.data)} is not a whole number with at most 18 digits")
         value = int(write.data)
@@ -178,7 +178,7 @@ class Text(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=T
     acl_bytes: AclBytes = 0
 
     @classmethod
-    def after(cls, before: "Entry | None", write: Write) -> "Text":
+    def after(cls, before: Entry | None, write: Write) -> Text:
         try:
             text = write.data.decode()
         except UnicodeDecodeError:
@@ -225,7 +225,7 @@ class Element(msgspec.Struct, frozen=True, gc=False, array_like=True, forbid_unk
     acl_bytes: AclBytes = 0
 
     @classmethod
-    def after(cls, before: "Entry | None", write: Write) -> "Element":
+    def after(cls, before: Entry | None, write: Write) -> Element:
         if write.data:
             raise Unsupported("the znodes of a CRDT set have no data: their names are the elements")
         return cls(1 if before is None else before.writes + 1)
@@ -253,7 +253,7 @@ def is_value_of(type_: DataType, value: Value) -> bool:
     if type_ is DataType.REGISTER and value.siblings is not None:
         try:
             return all(RegisterTexts.of(value).current.values())
-        except (msgspec.MsgspecError, UnicodeDecodeError, IndexError):
+        except msgspec.MsgspecError, UnicodeDecodeError, IndexError:
             return False
     is_number = type_ in (DataType.COUNTER, DataType.MAXIMUM)
     return not value.data or (is_number and _MERGED_NUMBER(value.data) is not None)
