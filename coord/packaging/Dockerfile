@@ -1,24 +1,23 @@
 # In the root of the repository: docker build -f coord/packaging/Dockerfile -t coord .
 
-# Not python:slim, whose standard library has no bytecode: an unprivileged server would compile it at each start.
 # netcat is for the health checks in compose files and charts: `echo ruok | nc localhost 2181`.
 # Not Debian 12 or older: its OpenSSL 3.0 needs several times as much CPU time for a TLS handshake.
-FROM debian:trixie-slim AS base
+FROM python:3.15-slim-trixie AS base
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends netcat-openbsd python3 tini \
+    && apt-get install -y --no-install-recommends netcat-openbsd tini \
     && rm -rf /var/lib/apt/lists/*
+# This image's standard library has no bytecode, so an unprivileged server would compile it at each start.
+RUN python3 -m compileall -q -f --invalidation-mode unchecked-hash -x /site-packages/ \
+    "$(python3 -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')"
 
 FROM base AS build
-RUN apt-get update \
-    && apt-get install -y --no-install-recommends ca-certificates python3-venv \
-    && python3 -m venv /opt/uv \
-    && /opt/uv/bin/pip install uv==0.13.15
+RUN python3 -m venv /opt/uv && /opt/uv/bin/pip install uv==0.14.1
 WORKDIR /source
 COPY pyproject.toml uv.lock README.md LICENSE ./
 COPY examples/worker_pool.py examples/
 COPY client client
 COPY coord coord
-RUN UV_PROJECT_ENVIRONMENT=/opt/coord /opt/uv/bin/uv sync --frozen --no-dev --no-editable --python /usr/bin/python3
+RUN UV_PROJECT_ENVIRONMENT=/opt/coord /opt/uv/bin/uv sync --frozen --no-dev --no-editable --python /usr/local/bin/python3
 # Builders round the times of files. Bytecode that depends on them would be compiled again at each start.
 RUN python3 -m compileall -q -f --invalidation-mode unchecked-hash /opt/coord/lib
 
