@@ -76,7 +76,7 @@ REQUIREMENTS: Final = {
     "java": Requirement("apt-get install default-jre-headless", ("java",)),
     # Tests with this requirement form a tier of their own, because installing it takes minutes.
     "kerberos": Requirement(
-        "apt-get install gcc krb5-admin-server krb5-kdc libkrb5-dev python3-dev && uv sync --group kerberos",
+        "apt-get install gcc krb5-admin-server krb5-kdc libkrb5-dev && uv sync --group kerberos",
         ("krb5-config", "kinit"),
         (Path("/usr/sbin/krb5kdc"), Path("/usr/sbin/kadmin.local")),
         ("gssapi", "k5test", "kerberos"),
@@ -84,7 +84,7 @@ REQUIREMENTS: Final = {
     "mount": Requirement("apt-get install mount", ("mount",)),
     # Linux's user namespaces must also be allowed, unless the tests run as root.
     "namespaces": Requirement("apt-get install iproute2 mount util-linux", ("ip", "mount", "nsenter", "unshare")),
-    "node": Requirement("apt-get install npm", ("node", "npm"), downloads=True),
+    "node": Requirement("micromamba install -c conda-forge nodejs=26", ("node", "npm"), downloads=True),
     "openssl": Requirement("apt-get install openssl", ("openssl",)),
     "postgresql": Requirement(
         "apt-get install postgresql && uv sync --group ci", files=(POSTGRESQL / "postgres",), modules=("psycopg",)

@@ -11,14 +11,10 @@ permissions:
 
 jobs:
   linux:
-    strategy:
-      fail-fast: false
-      matrix:
-        python: ["3.11", "3.12", "3.13", "3.14"]  # JPype, of the group `ci`, has no wheel for 3.15
     timeout-minutes: 45
     runs-on: ubuntu-latest
     container:
-      image: python:${{ matrix.python }}-bookworm  # the scripts install Debian's packages
+      image: python:3.15-bookworm  # the scripts install Debian's packages
       options: --init --privileged  # some tests create network namespaces and mount file systems
     steps:
       - uses: actions/checkout@v4
@@ -27,8 +23,6 @@ jobs:
       - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"  # the checkout belongs to another user
       - uses: mamba-org/setup-micromamba@v2
       - run: .ci/run
-        env:
-          UV_PYTHON: /usr/local/bin/python3
 
   # The README's two commands. macOS skips the tests that need Linux, and Windows runs those that need no server.
   laptop:
@@ -36,7 +30,6 @@ jobs:
       fail-fast: false
       matrix:
         system: [ubuntu-latest, macos-latest, windows-latest]
-        python: ["3.11", "3.15"]
     timeout-minutes: 30
     runs-on: ${{ matrix.system }}
     steps:
@@ -44,8 +37,6 @@ jobs:
         with:
           persist-credentials: false
       - uses: astral-sh/setup-uv@v6
-        with:
-          python-version: ${{ matrix.python }}
       - run: uv run --locked pytest
       - run: uv run --locked coord demo
         if: runner.os != 'Windows'

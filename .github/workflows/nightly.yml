@@ -18,7 +18,7 @@ jobs:
     timeout-minutes: 120
     runs-on: ubuntu-latest
     container:
-      image: python:3.11-bookworm  # the scripts install Debian's packages
+      image: python:3.15-bookworm  # the scripts install Debian's packages
       options: --init --privileged  # some tests create network namespaces and mount file systems
     steps:
       - uses: actions/checkout@v4

@@ -81,12 +81,8 @@ def test_each_package_has_a_wheel(locked: list[Package], version: str, system: s
 
 def test_uv_chooses_only_a_python_of_the_classifiers() -> None:
     """The test above finds the wheels for these versions. With pip, any later version is allowed."""
-    for_pip = SpecifierSet(PYPROJECT["project"]["requires-python"])
-    for_uv = for_pip & PYPROJECT["tool"]["uv"]["dependency-groups"]["dev"]["requires-python"]
-    pythons = [f"3.{minor}" for minor in range(100)]
-
-    assert list(for_uv.filter(pythons)) == VERSIONS
-    assert pythons[-1] in for_pip
+    assert [(ROOT / ".python-version").read_text().strip()] == VERSIONS
+    assert "3.99" in SpecifierSet(PYPROJECT["project"]["requires-python"])
 
 
 def test_image_gets_a_cryptography_without_known_advisories(locked: list[Package]) -> None:

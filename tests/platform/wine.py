@@ -4,6 +4,7 @@ wine is not Windows: it implements the same calls on Linux's kernel, and its con
 """
 
 import os
+import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -69,7 +70,9 @@ def booted(directory: Path) -> Iterator[Windows]:
     run("uv", "export", "--quiet", "--frozen", "--no-hashes", "--no-emit-workspace", "--output-file", versions)
     # With uv's usual hard links, the patch would change trio in uv's cache and in all other environments.
     run("uv", "pip", "install", "--quiet", "--no-config", "--no-deps", "--link-mode=copy", "--target", packages,
-        "--python-platform=windows", "--python-version=3.12", "-r", versions, *directory.glob("*.whl"))  # fmt: skip
+        "--python-platform=windows", "--python-version=3.14", "-r", versions)  # fmt: skip
+    for wheel in directory.glob("*.whl"):  # an installer would refuse them for that Python
+        shutil.unpack_archive(wheel, packages, "zip")
     with (packages / "trio/_core/_io_windows.py").open("a") as module:
         module.write(TRIO_PATCH)
     environment |= {
