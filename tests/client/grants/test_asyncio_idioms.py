@@ -41,7 +41,7 @@ async def after_timeout(step: Step) -> None:
 
 
 async def after_timeout_without_uncancel(step: Step) -> None:
-    """Libraries that are older than Python 3.11 implement their timeouts like this."""
+    """Libraries that are older than `Task.uncancel` implement their timeouts like this."""
     task = asyncio.current_task()
     assert task is not None
     asyncio.get_running_loop().call_later(0.1, task.cancel)

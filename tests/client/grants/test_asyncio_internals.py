@@ -64,27 +64,6 @@ async def test_shield_is_found():
     assert internals.find_shield(task) is shield
 
 
-@pytest.mark.parametrize("is_exiting", [False, True])
-@on_asyncio
-async def test_cancellation_that_a_task_group_leaves_behind_is_predicted(is_exiting):
-    def predict(task):
-        predicted.append(internals.find_task_left_cancelling(group, task))
-
-    predicted = []
-    with suppress(ExceptionGroup):
-        async with asyncio.TaskGroup() as group:
-            task = group.create_task(fail())
-            assert internals.find_task_group(task) is group
-            task.remove_done_callback(group._on_task_done)  # the client's callback comes first
-            task.add_done_callback(predict)
-            task.add_done_callback(group._on_task_done)
-            if not is_exiting:
-                await asyncio.sleep(60)
-
-    parent = asyncio.current_task()
-    assert predicted == [parent if parent.cancelling() else None]
-
-
 def test_call_of_an_executor_outlives_its_cancelled_future():
     async def main():
         began, may_end = threading.Event(), threading.Event()

@@ -380,8 +380,6 @@ async def test_leftovers_of_background_work_do_not_keep_the_lock_around_it(is_le
         await asyncio.sleep(600)
 
     if is_eager:
-        if not hasattr(asyncio, "eager_task_factory"):
-            pytest.skip("needs Python 3.12")
         asyncio.get_running_loop().set_task_factory(asyncio.eager_task_factory)
     async with client_of(InlineServer()) as client:
         async with client.lock("/lock"):

@@ -1,7 +1,6 @@
 """On asyncio, each call of an application's function has a task of its own, and otherwise behaves like a plain call."""
 
 import asyncio
-import sys
 from contextvars import ContextVar
 
 import pytest
@@ -43,18 +42,6 @@ async def test_task_of_a_call_comes_from_the_task_factory():
     asyncio.get_running_loop().set_task_factory(factory)
     async with client_of(InlineServer()) as client:
         assert await client.election("/leader").run(work) in made
-
-
-@pytest.mark.skipif(sys.version_info >= (3, 13), reason="asyncio itself passes further arguments")
-@pytest.mark.skipif("config.getoption('uvloop')", reason="uvloop itself passes further arguments")
-@on_asyncio
-async def test_task_factory_may_have_only_two_parameters():
-    async def work(_):
-        return "done"
-
-    asyncio.get_running_loop().set_task_factory(lambda loop, coroutine: asyncio.Task(coroutine, loop=loop))
-    async with client_of(InlineServer()) as client:
-        assert await client.election("/leader").run(work) == "done"
 
 
 @on_asyncio

@@ -5,7 +5,6 @@ import dis
 import gc
 import logging
 import signal
-import subprocess
 import sys
 import threading
 from types import FunctionType
@@ -56,12 +55,6 @@ def hide_the_generator_of_a_step(monkeypatch):
     )
 
 
-def rename_the_state_of_task_groups(monkeypatch):
-    if sys.version_info >= (3, 13):
-        pytest.skip("this Python needs no such state")
-    monkeypatch.setattr(asyncio.TaskGroup, "__init__", lambda self: None)
-
-
 def rename_the_variable_of_anyio(monkeypatch):
     run = anyio_backend.WorkerThread.run
     names = tuple("renamed" if name == "item" else name for name in run.__code__.co_varnames)
@@ -78,7 +71,6 @@ BREAKS = {
     "SHIELD": lambda monkeypatch: move(monkeypatch, asyncio, "shield"),
     "WAITERS": lambda monkeypatch: move(monkeypatch, asyncio.tasks, "_wait"),
     "GENERATORS": hide_the_generator_of_a_step,
-    "TASK_GROUPS": rename_the_state_of_task_groups,
     "EXECUTOR_CALLS": lambda monkeypatch: move(monkeypatch, asyncio.futures, "_chain_future"),
     "ANYIO_THREADS": rename_the_variable_of_anyio,
     "BYTECODE": remove_the_table_of_exceptions,
@@ -116,8 +108,6 @@ def test_checks_are_silent_on_this_release(is_eager, coord_address, caplog):
             asyncio.get_running_loop().set_task_factory(asyncio.eager_task_factory)
         await use_each_protection(coord_address)
 
-    if is_eager and not hasattr(asyncio, "eager_task_factory"):
-        pytest.skip("needs Python 3.12")
     asyncio.run(main())
 
     assert logged_facts(caplog) == []
@@ -197,33 +187,3 @@ async def test_checks_leave_no_coroutine_of_a_tracing_library_unawaited(monkeypa
     await checks.check_tasks_and_futures()
 
     assert ([wrapper.cr_frame for wrapper in wrappers], caplog.messages) == ([None], [])
-
-
-NESTED = """
-import asyncio, contextlib, sys, nest_asyncio
-from coord_client import connect
-
-async def fail():
-    raise KeyError
-
-async def main():
-    async with connect(sys.argv[1]) as client:
-        with contextlib.suppress(KeyError):
-            async with client.lock("/lock"):
-                step = asyncio.ensure_future(asyncio.sleep(0.5))
-                await asyncio.gather(step, asyncio.to_thread(int), fail())
-        async with client.lock("/lock"):
-            print(step.done())
-
-nest_asyncio.apply()
-asyncio.run(main())
-"""
-
-
-@pytest.mark.e2e
-@pytest.mark.needs("ci group")
-@pytest.mark.skipif(sys.version_info >= (3, 14), reason="nest_asyncio breaks asyncio itself there")
-def test_lock_waits_for_a_failed_gather_under_nest_asyncio_and_logs_nothing(coord_address):
-    ended = subprocess.run([sys.executable, "-c", NESTED, coord_address], capture_output=True, text=True, check=False)
-
-    assert (ended.stdout, ended.stderr) == ("True\n", "")

@@ -6,7 +6,7 @@ The problem: the work of a holder must end before the next holder begins. asynci
         await asyncio.to_thread(deposit)
 
 The timeout ends the block, but the thread goes on. So do the other tasks of a failed `gather`, and a step in a
-`shield`. A `finally` clause can swallow the cancellation after a loss. And `wait_for` may enter a block in a task that
+`shield`. A `finally` clause can swallow the cancellation after a loss. And `gather` may enter a block in a task that
 ends at once, so that no task is left to cancel.
 
 These plain designs fail:

@@ -1,10 +1,10 @@
 """The cancellation of a block on asyncio, where code can swallow a cancellation by accident.
 
-An error in a `finally` clause replaces a cancellation, and `asyncio.wait_for` of Python 3.11 drops a cancellation that
-arrives together with a result. A block is therefore cancelled in several stages: see `Stage`.
+An error in a `finally` clause replaces a cancellation, and some libraries drop a cancellation that arrives together
+with a result. A block is therefore cancelled in several stages: see `Stage`.
 
 A *survivor* is a task of the block that this cancellation has reached, but that still runs after the end of the block.
-`asyncio.gather` and `wait_for` can leave such tasks behind. The stages continue only for the survivors.
+`asyncio.gather` can leave such tasks behind. The stages continue only for the survivors.
 
 If the task that has entered the block has ended, a loss cancels its heir: see the module `heirs`.
 """
@@ -108,8 +108,8 @@ class AsyncioBlock(Block):
         self.stage = Stage.CANCELLED
         self._is_loss = self._grant.loss_reason is not None
         if asyncio.current_task(self._loop) is self._task or self._task.done():
-            # The running task may leave the block before its next `await`. Before Python 3.13, a cancellation that was
-            # requested cannot be withdrawn, and would hit the code after the block.
+            # The running task may leave the block before its next `await`. `uncancel` withdraws a pending cancellation
+            # only if `cancelling()` falls to 0. Otherwise the cancellation would hit the code after the block.
             self._replace_timer(self._loop.call_soon(self._cancel_first))
         else:
             self._cancel_first()

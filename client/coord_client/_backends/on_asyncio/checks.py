@@ -6,7 +6,6 @@ on the program's own calls.
 """
 
 import asyncio
-import sys
 import types
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterator
 from contextlib import closing, contextmanager, suppress
@@ -25,9 +24,8 @@ GATHER: Final = PrivateFact(_LOOP, _OVERLAP.format("the rest of a failed gather"
 SHIELD: Final = PrivateFact(_LOOP, _OVERLAP.format("a step in asyncio.shield"))
 EXECUTOR_CALLS: Final = PrivateFact(_LOOP, _OVERLAP.format("a cancelled call of to_thread or run_in_executor"))
 ANYIO_THREADS: Final = PrivateFact("anyio", _OVERLAP.format("a cancelled call of anyio.to_thread"))
-WAITERS: Final = PrivateFact(_LOOP, _NOT_CANCELLED.format("a helper task has entered, as under wait_for"))
+WAITERS: Final = PrivateFact(_LOOP, _NOT_CANCELLED.format("a helper task has entered, as under gather"))
 GENERATORS: Final = PrivateFact("Python", _NOT_CANCELLED.format("is in an async generator"))
-TASK_GROUPS: Final = PrivateFact(_LOOP, "a lock may wait 30 s for a background task whose TaskGroup has failed")
 
 
 async def check_tasks_and_futures() -> None:
@@ -47,9 +45,6 @@ async def check_tasks_and_futures() -> None:
         step.set_result(None)
     with GENERATORS.checking():
         GENERATORS.require(_is_waiting_generator_found())
-    with TASK_GROUPS.checking():
-        has_state = sys.version_info >= (3, 13) or vars(asyncio.TaskGroup()).keys() >= set(internals.TASK_GROUP_STATE)
-        TASK_GROUPS.require(has_state)
     with GATHER.checking():
         step = loop.create_future()
         gathering = asyncio.gather(step)
@@ -57,7 +52,6 @@ async def check_tasks_and_futures() -> None:
         gathering.set_result((None,))  # ends it before its step, as the error of another step would
         GATHER.require(internals.is_abandoned_by_gather(step))
     with WAITERS.checking():
-        # Not `wait_for`, which can swallow a cancellation on Python 3.11, and is a plain `await` later.
         for wait in asyncio.ensure_future, asyncio.gather, asyncio.shield, lambda future: asyncio.wait([future]):
             WAITERS.require(await _is_waiter_found(loop, wait))
 

@@ -1,8 +1,8 @@
 """The task that runs the code of a block on asyncio, after the task that has entered the block has ended.
 
-`asyncio.wait_for` of Python 3.11, `gather` and `create_task` run a call in a task of its own. If that call is a step of
-an async generator, or `AsyncExitStack.enter_async_context`, the block stays open after the end of that task. Its *heir*
-is the task that is running the generator, or else the nearest living task that had waited for the entry.
+`asyncio.gather` and `create_task` run a call in a task of its own. If that call is a step of an async generator, or
+`AsyncExitStack.enter_async_context`, the block stays open after the end of that task. Its *heir* is the task that is
+running the generator, or else the nearest living task that had waited for the entry.
 
 The second is a guess. A supervisor may have started the block for a task that looks after the grant by itself. So the
 waiters are spared once another task or thread asks the grant whether it is still held.

@@ -15,7 +15,7 @@ from contextvars import Context
 from functools import partial
 from inspect import CO_ASYNC_GENERATOR
 from types import AsyncGeneratorType, CoroutineType, FrameType, FunctionType
-from typing import Any, Final, TypeAlias, TypeGuard
+from typing import Any, TypeAlias, TypeGuard
 
 Future: TypeAlias = "asyncio.Future[Any]"
 Task: TypeAlias = "asyncio.Task[Any]"
@@ -23,7 +23,7 @@ ExecutorCall: TypeAlias = "concurrent.futures.Future[Any]"
 
 
 def is_task(value: object) -> TypeGuard[Task]:
-    """Like `isinstance(value, asyncio.Task)`, but also after nest_asyncio has replaced that class."""
+    """Like `isinstance(value, asyncio.Task)`, but also if a library has replaced that class, or has its own."""
     return asyncio.isfuture(value) and hasattr(value, "get_coro")
 
 
@@ -33,7 +33,7 @@ def is_task(value: object) -> TypeGuard[Task]:
 def find_waiters(future: Future) -> list[Task]:
     """Return the task that waits for a future or a task, then the task that waits for that one, and so on.
 
-    A task may wait with `await`, or through `wait_for`, `wait`, `gather` and `shield`.
+    A task may wait with `await` or `wait_for`, or through `wait`, `gather` and `shield`.
     """
     chain: list[Task] = []
     waiter = _find_waiter(future)
@@ -92,30 +92,6 @@ def _read_captured(callback: object, module: str, function_name: str = "") -> Se
 
 def _get_callbacks(future: Future) -> Sequence[tuple[Callable[..., object], Context]]:
     return getattr(future, "_callbacks", None) or ()
-
-
-# Task groups.
-
-TASK_GROUP_STATE: Final = ("_aborting", "_parent_cancel_requested", "_exiting", "_parent_task")
-
-
-def find_task_group(task: Future) -> asyncio.TaskGroup | None:
-    """Return the group of an unfinished task."""
-    owners = (getattr(callback, "__self__", None) for callback, _ in _get_callbacks(task))
-    return next((owner for owner in owners if isinstance(owner, asyncio.TaskGroup)), None)
-
-
-def find_task_left_cancelling(group: asyncio.TaskGroup, ended: Future) -> Task | None:
-    """Return the task whose `cancelling()` the group will raise for good when it learns that `ended` has ended.
-
-    Before Python 3.13, a group that is already in its exit cancels its parent for a failed task, and never withdraws
-    that request (CPython's gh-116720).
-    """
-    if sys.version_info >= (3, 13) or ended.cancelled() or ended.exception() is None:
-        return None
-    state = vars(group)
-    aborting, parent_is_cancelled, exiting, parent = map(state.get, TASK_GROUP_STATE)
-    return parent if exiting and not aborting and not parent_is_cancelled else None
 
 
 # Threads.

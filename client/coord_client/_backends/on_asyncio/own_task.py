@@ -1,7 +1,7 @@
 """Each call of an application's function gets a task of its own on asyncio.
 
 The application may then treat `asyncio.current_task()` as its own: cancel it, await it, or leave `cancelling()` raised,
-as a failed `TaskGroup` does before Python 3.13. None of that reaches the loop of `run`, which makes the next call.
+as the timeouts of some old libraries do. None of that reaches the loop of `run`, which makes the next call.
 """
 
 import asyncio
@@ -34,7 +34,6 @@ async def call_in_own_task(work: Callable[[A], Awaitable[T]], argument: A) -> T:
             if isinstance(error, asyncio.CancelledError | GeneratorExit):
                 raise
         finally:
-            # Not `create_task(context=…)`, which a task factory with two parameters refuses.
             changed = [item for item in copy_context().items() if before.get(item[0], before) is not item[1]]
             variables.update(changed)
 

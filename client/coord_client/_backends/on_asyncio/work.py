@@ -23,8 +23,6 @@ from coord_client._backends.on_asyncio.internals import (
     Future,
     Task,
     find_shield,
-    find_task_group,
-    find_task_left_cancelling,
     find_waiters,
     is_abandoned_by_gather,
     is_task,
@@ -43,12 +41,9 @@ class _Step:
     call: ExecutorCall | None = None
     """The call in the executor. It goes on if asyncio's future is cancelled."""
     shield: Future | None = None
-    group: asyncio.TaskGroup | None = None
     has_ended: bool = False
     wants_lock: bool = False
     """Whether the task has asked for the block's own lock. It does not rely on the block's grant, but waits for it."""
-    stale_cancellations: int = 0
-    """The part of `Task.cancelling()` that failed task groups have left behind."""
     cancellations_before_block: int = 0
     """`Task.cancelling()` at the time when the grant cancelled the block."""
 
@@ -61,8 +56,8 @@ class WorkIndex(Leftovers):
         self.loop = loop
         self._find_anyio_calls = find_anyio_calls
         self.cancels_new_tasks = False
-        """Whether the block ignores its cancellations. Nothing else stops a loop around `wait_for(queue.get(), …)` on
-        Python 3.11 while the queue has items: `get` ends first, so `wait_for` drops each cancellation of its caller."""
+        """Whether the block ignores its cancellations. Nothing else stops a loop of quick calls through a library
+        that runs each call in a task, and drops a cancellation if that task already has its result."""
         self.takes_steps = True
         """Whether the block is open, or has left work behind. Copies of its context may live on long after that."""
         self._steps: dict[Future, _Step] = {}
@@ -106,7 +101,7 @@ class WorkIndex(Leftovers):
     def cancel_abandoned(self, *, spares_cleanup: bool) -> list[str]:
         names = []
         for future, step in self._find_leftovers():
-            if is_abandoned_by_gather(future) and not (spares_cleanup and _is_cancelled(future, step)):
+            if is_abandoned_by_gather(future) and not (spares_cleanup and _is_cancelled(future)):
                 self._was_interrupted = True  # the task may be waiting in a `shield`
                 future.cancel()
                 names.append(_describe(future, step))
@@ -152,7 +147,7 @@ class WorkIndex(Leftovers):
     def _is_given_up(self, future: Future, step: _Step) -> bool:
         if step.wants_lock:
             return False
-        if _is_cancelled(future, step):
+        if _is_cancelled(future):
             return True
         shield = step.shield
         if shield is not None and (self._was_interrupted if shield.cancelled() else is_abandoned_by_gather(shield)):
@@ -195,18 +190,13 @@ class WorkIndex(Leftovers):
         step = self._steps.get(future)
         if step is not None:
             step.shield = find_shield(future)
-            step.group = find_task_group(future)
 
     def _on_task_done(self, task: Future) -> None:
         step = self._steps.pop(task, None)
         if step is None:
             return
-        if step.group is not None:
-            parent = find_task_left_cancelling(step.group, task)
-            if parent in self._steps:
-                self._steps[parent].stale_cancellations += 1
         step.has_ended = True
-        step.shield = step.group = None  # a step that it has started must not keep its result alive
+        step.shield = None  # a step that it has started must not keep its result alive
 
 
 def _stems_from_cancellation(error: BaseException | None) -> bool:
@@ -216,12 +206,12 @@ def _stems_from_cancellation(error: BaseException | None) -> bool:
     )
 
 
-def _is_cancelled(future: Future, step: _Step) -> bool:
-    return future.cancelling() > step.stale_cancellations if is_task(future) else future.cancelled()
+def _is_cancelled(future: Future) -> bool:
+    return future.cancelling() > 0 if is_task(future) else future.cancelled()
 
 
 def _is_cancelled_with_block(task: Task, step: _Step) -> bool:
-    return task.cancelling() > max(step.cancellations_before_block, step.stale_cancellations)
+    return task.cancelling() > step.cancellations_before_block
 
 
 def _describe(future: Future, step: _Step) -> str:

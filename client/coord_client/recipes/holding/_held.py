@@ -85,7 +85,7 @@ class Held(Grant):
         self._holder = current_holder(session.backend)
         """The task or thread that has acquired the lock."""
         self._acquired_for: Sequence[object] = ()
-        """The tasks that have awaited the holder's `acquire`, as through `asyncio.wait_for`."""
+        """The tasks that have awaited the holder's `acquire`, as through `asyncio.gather`."""
         self._statement: AbstractAsyncContextManager[None] | None = None
         """The holder's `with` statement; None after `acquire`."""
         self._block_owner: object = None
