@@ -25,8 +25,6 @@ ALLOWED = {
     "coord_client/_shutdown/clauses.py: f_code",
     "coord_client/_shutdown/clauses.py: tb_frame",
     "coord_client/_shutdown/replaced_errors.py: tb_frame",
-    # Only the call stack tells `_exit_outside_logging` whether the signal has interrupted a logging call.
-    "coord_client/sync/_signals.py: _getframe",
 }
 
 

@@ -75,33 +75,17 @@ def _start_portal(process: _Process) -> Portal:
 
 
 def _stop_forked_process() -> None:
-    """In a process that `multiprocessing` has forked, stop the portal once all non-daemon threads have ended.
+    """In a process that `multiprocessing` has forked, stop the portal.
 
-    Such a process runs the finalizers of `multiprocessing` instead of its parent's exit handlers. Python 3.11 waits for
-    the process's threads after the finalizers. Newer versions wait before them, so a new thread would come too late.
+    Such a process runs the finalizers of `multiprocessing` instead of its parent's exit handlers, after its non-daemon
+    threads have ended.
     """
-    if multiprocessing.parent_process() is None or multiprocessing.get_start_method() == "spawn":
-        return
-    if threading.main_thread().is_alive():
-        threading.Thread(target=_stop_after_other_threads, name="coord_client.sync exit", daemon=False).start()
-    else:
+    if multiprocessing.parent_process() is not None and multiprocessing.get_start_method() != "spawn":
         _stop()
-
-
-def _stop_after_other_threads() -> None:
-    current = threading.current_thread()
-    while True:
-        alive = [thread for thread in threading.enumerate() if thread.is_alive()]
-        others = [thread for thread in alive if not thread.daemon and thread is not current]
-        if not others:
-            break
-        others[0].join()
-    _stop()
 
 
 def _stop() -> None:
     """Close all clients, and stop the portal if it runs."""
-    # From Python 3.13 on, a process of `multiprocessing` calls this in two threads. Both must wait for the clients.
     process = _this_process()
     if process.portal is not None and process.portal.is_usable:
         try:

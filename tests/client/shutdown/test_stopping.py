@@ -224,7 +224,7 @@ async def test_stop_of_a_leader_waits_for_the_items_that_it_has_taken() -> None:
 
 @on_asyncio
 async def test_job_that_has_handled_the_error_of_a_task_group_is_finished() -> None:
-    """Before Python 3.13, the task then counts as cancelled."""
+    """The group cancels the job's task, and then withdraws that request."""
 
     async def fail() -> None:
         raise KeyError("handled")

@@ -1,6 +1,5 @@
 """A threaded program that logs exits after a signal at any moment, and does not run on."""
 
-import cProfile
 import logging
 import random
 import signal
@@ -9,7 +8,7 @@ import sys
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, nullcontext
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
@@ -31,43 +30,19 @@ def build_logger(on_record: Callable[[], object]) -> logging.Logger:
     return logger
 
 
-@pytest.mark.parametrize("is_profiled", [False, True])
-def test_interruption_waits_for_a_logging_call_only_where_it_must(coord_address: str, is_profiled: bool) -> None:
+def test_interruption_does_not_wait_for_a_logging_call(coord_address: str) -> None:
     def stop_and_log() -> None:
         signal.raise_signal(signal.SIGTERM)
         consumer.exception(WAIT_TIMEOUT)  # it ends just after the loop has sent the interruption
         steps.append("logged")
 
     steps = list[str]()
-    profiler = cProfile.Profile() if is_profiled else nullcontext()
-    with profiler, ThreadPoolExecutor() as pool, connect(coord_address) as client, stop_on_signals(client):
+    with ThreadPoolExecutor() as pool, connect(coord_address) as client, stop_on_signals(client):
         consumer = pool.submit(client.queue("/jobs").run, print)
         build_logger(stop_and_log).warning("a message")
         steps.append("went on")
 
-    is_logging_safe = sys.version_info[:2] == (3, 13) or sys.version_info >= (3, 15)
-    assert steps == ([] if is_logging_safe else ["logged"])
-    assert sys.getprofile() is None
-
-
-def test_second_ctrl_c_interrupts_a_stuck_logging_handler(coord_address: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    def stop_twice_and_hang() -> None:
-        signal.raise_signal(signal.SIGINT)
-        consumer.exception(WAIT_TIMEOUT)
-        signal.raise_signal(signal.SIGINT)
-        time.sleep(WAIT_TIMEOUT)
-        steps.append("slept")
-
-    monkeypatch.setattr(
-        "coord_client._shutdown.signals.CLEANUP_AFTER_STOP", 2 * WAIT_TIMEOUT
-    )  # no automatic interruption
-    steps = list[str]()
-    with ThreadPoolExecutor() as pool, connect(coord_address) as client, stop_on_signals(client):
-        consumer = pool.submit(client.queue("/jobs").run, print)
-        build_logger(stop_twice_and_hang).warning("a message")
-
     assert steps == []
-    assert sys.getprofile() is None
 
 
 def test_cleanups_that_are_stuck_in_a_logging_handler_are_interrupted(
@@ -86,7 +61,6 @@ def test_cleanups_that_are_stuck_in_a_logging_handler_are_interrupted(
         hang()
 
     assert steps == []
-    assert sys.getprofile() is None
 
 
 # The main threads avoid `queue.Queue` and futures, because even a plain Ctrl-C can leak the lock of a `Condition`.

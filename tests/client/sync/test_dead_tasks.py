@@ -110,7 +110,7 @@ def test_client_is_closed_if_its_loop_has_ended() -> None:
 
 @pytest.mark.ci
 def test_connect_fails_if_a_library_has_broken_asyncio() -> None:
-    """nest_asyncio has this effect on Python 3.14."""
+    """nest_asyncio has this effect."""
     program = (
         "import asyncio; asyncio.current_task = lambda loop=None: None;"
         "from coord_client.sync import connect; connect('127.0.0.1:1', connect_timeout=1)"

@@ -37,7 +37,7 @@ def client(server: str) -> Iterator[Client]:
 def running(program: Callable[[str], None], server: str) -> Iterator[subprocess.Popen[str]]:
     """Run a Python process that treats warnings as errors, as the test suite does."""
     call = f"import sys, {sync_programs.__name__} as programs; programs.{program.__name__}(sys.argv[1])"
-    # Since 3.12, Python warns of each fork in a process with threads. These programs fork on purpose.
+    # Python warns of each fork in a process with threads. These programs fork on purpose.
     command = [sys.executable, "-W", "error", "-W", "ignore:This process:DeprecationWarning", "-c", call, server]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
         try:
