@@ -48,7 +48,6 @@ def test_other_tests_have_no_proxy():
 
 @pytest.mark.ci
 @pytest.mark.needs_linux("the locale C.UTF-8")
-@pytest.mark.skipif(not str(ROOT).isascii(), reason="in the locale POSIX, Python 3.11 cannot read the checkout's path")
 @pytest.mark.parametrize("workers", ["0", "1"])
 def test_settings_of_the_user_do_not_reach_the_tests(tmp_path: Path, workers: str) -> None:
     home = tmp_path / "real-home"

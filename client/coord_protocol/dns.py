@@ -193,6 +193,6 @@ def in_daemon_thread(function: Callable[[], T]) -> Future[T]:
 
     try:
         threading.Thread(target=run, name="coord look-up", daemon=True).start()
-    except RuntimeError:  # no thread can be started, as in an atexit handler of Python 3.12
+    except RuntimeError:  # no thread can be started, as at the system's limit or the interpreter's end
         run()
     return outcome

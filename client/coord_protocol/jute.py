@@ -19,6 +19,7 @@ lengths: each length is compared with the number of remaining bytes before any m
 In the generated code, `o` is the current offset, `n` is a length or a count, and `e` is the end of a string.
 """
 
+from annotationlib import Format, get_annotate_from_class_namespace
 from collections.abc import Callable, Sequence
 from struct import Struct
 from struct import error as struct_error
@@ -104,9 +105,6 @@ def encode_texts(texts: Sequence[str]) -> bytes:
     return b"".join([_pack_length(len(text)) + text for text in encoded])
 
 
-_AS_VALUES = 1  # annotationlib.Format.VALUE
-
-
 class _RecordType(type):
     """Metaclass that turns the annotated fields of a record into slots.
 
@@ -117,8 +115,8 @@ class _RecordType(type):
     field_defaults: tuple[Any, ...]
 
     def __new__(mcs, name: str, bases: tuple[type, ...], namespace: dict[str, Any]) -> _RecordType:
-        annotate = namespace.get("__annotate_func__")  # since Python 3.14, annotations are evaluated on demand
-        declared = namespace.get("__annotations__", {}) if annotate is None else annotate(_AS_VALUES)
+        annotate = get_annotate_from_class_namespace(namespace)
+        declared = namespace.get("__annotations__", {}) if annotate is None else annotate(Format.VALUE)
         assert _TEMPORARIES.isdisjoint(declared), f"{name}: a field's name is taken by the generated code"
 
         # As in a data class, the last fields may have defaults. They must leave the namespace, because a slot cannot

@@ -11,7 +11,6 @@ from typing import Final
 from coord_protocol.arguments import wrong_type
 
 _FORBIDDEN: Final = "\x00-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\U0010ffff"
-# Without possessive quantifiers: in Python 3.11.2, `(?:…++)++` matches "/a/" by mistake.
 _VALID: Final = re.compile(rf"/|(?:/(?!\.\.?(?:/|\Z))[^/{_FORBIDDEN}]+)+").fullmatch
 
 MAX_PATH_LENGTH: Final = 4096

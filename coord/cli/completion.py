@@ -175,7 +175,7 @@ def format_for_bash(candidates: list[str], line: str, replaced: str) -> list[str
 
 
 def _find_common_prefix(texts: list[str]) -> str:
-    """Return the longest prefix of all texts. `os.path.commonprefix` is deprecated since Python 3.15."""
+    """Return the longest prefix of all texts. `os.path.commonprefix` is deprecated."""
     prefix = ""
     for characters in zip(*texts, strict=False):
         if len(set(characters)) > 1:

@@ -5,7 +5,6 @@ program that inherits the variable gives other results: `grep`, for example, ski
 """
 
 import os
-import sys
 from pathlib import Path
 from typing import Final
 
@@ -15,7 +14,7 @@ _LOCALES_SET_BY_PYTHON: Final = ("C.UTF-8", "C.utf8", "UTF-8")
 def read_caller_environment() -> dict[str, str]:
     """Return this process's environment, with the locale of the process that has started it.
 
-    Without /proc, the result keeps Python's LC_CTYPE if Python's UTF-8 mode is configured, or is the default.
+    Without /proc, the result keeps Python's LC_CTYPE, because nothing else tells it from the caller's.
     """
     environment = dict(os.environ)
     if environment.get("LC_CTYPE") not in _LOCALES_SET_BY_PYTHON:
@@ -24,9 +23,7 @@ def read_caller_environment() -> dict[str, str]:
     try:
         original = _read_original_variable("LC_CTYPE")
     except OSError:
-        if not _has_started_in_c_locale():
-            return environment
-        original = "C" if environment.get("LANG") else None  # LC_CTYPE=C may have overridden LANG
+        return environment
 
     if original is None:
         del environment["LC_CTYPE"]
@@ -42,10 +39,3 @@ def _read_original_variable(name: str) -> str | None:
         if entry_name == name:
             return value
     return None
-
-
-def _has_started_in_c_locale() -> bool:
-    """Return whether Python's UTF-8 mode is on, and only the C locale can be the reason (PEP 540)."""
-    is_default = sys.version_info >= (3, 15)
-    is_configured = "PYTHONUTF8" in os.environ or "utf8" in sys._xoptions
-    return bool(sys.flags.utf8_mode) and not is_default and not is_configured

@@ -2,7 +2,6 @@
 
 import os
 import subprocess
-import sys
 
 import pytest
 
@@ -18,7 +17,6 @@ def read_program_locale(address, command, variables):
     path = f"/locale-{os.urandom(8).hex()}"
     shell.ask("put", path, "")
     environment = {name: value for name, value in shell.environment.items() if not name.startswith(("LC_", "LANG"))}
-    environment.pop("PYTHONUTF8", None)
 
     arguments = [*command.split(), path, "--", "env"]
     with shell.start(*arguments, env=environment | variables, stdout=subprocess.PIPE) as process:
@@ -43,7 +41,6 @@ def test_program_gets_the_callers_locale(coord_address, command, locale):
     assert read_program_locale(coord_address, command, locale) == locale
 
 
-@pytest.mark.skipif(sys.version_info >= (3, 15), reason="the UTF-8 mode does not reveal the C locale")
-@pytest.mark.parametrize("locale", [{}, {"LC_CTYPE": "C.UTF-8"}, {"LANG": "C.UTF-8", "LC_CTYPE": "C"}])
+@pytest.mark.parametrize("locale", [{"LC_ALL": "C"}, {"LC_CTYPE": "C.UTF-8"}])
 def test_program_gets_the_callers_locale_without_proc(coord_address, locale):
     assert read_program_locale(coord_address, "lock", locale | environment_without(["proc"])) == locale

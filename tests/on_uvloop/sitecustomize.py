@@ -7,5 +7,5 @@ import asyncio
 
 import uvloop
 
-# Not an event loop policy, which Python 3.14 deprecates.
+# Not an event loop policy, which is deprecated.
 asyncio.new_event_loop = asyncio.events.new_event_loop = uvloop.new_event_loop

@@ -8,15 +8,7 @@ from types import TracebackType
 from typing import Any, Final
 
 _WITHOUT_SUCCESSOR: Final = frozenset(
-    {
-        "JUMP_BACKWARD",
-        "JUMP_BACKWARD_NO_INTERRUPT",
-        "JUMP_FORWARD",
-        "RAISE_VARARGS",
-        "RERAISE",
-        "RETURN_CONST",
-        "RETURN_VALUE",
-    }
+    {"JUMP_BACKWARD", "JUMP_BACKWARD_NO_INTERRUPT", "JUMP_FORWARD", "RAISE_VARARGS", "RERAISE", "RETURN_VALUE"}
 )
 """Operations after which the next instruction does not run."""
 
@@ -87,7 +79,7 @@ class Clauses:
                 continue
             reached.add(position)
             instruction = self._instructions[position]
-            if instruction.opname == "PREP_RERAISE_STAR" or instruction.argrepr == "INTRINSIC_PREP_RERAISE_STAR":
+            if instruction.argrepr == "INTRINSIC_PREP_RERAISE_STAR":
                 return {_END_OF_HANDLING}  # the normal end of an `except*` clause, although a `RERAISE` follows
 
             if instruction.opname == "CHECK_EXC_MATCH" and error is not None and not self._may_match(position, error):

@@ -1,7 +1,7 @@
 """The certificate authorities (CAs) of a cluster, and the certificates that they sign.
 
 A certificate's file also contains its private key, so that one rename replaces both and Java can read the file as a key
-store. The extensions satisfy OpenSSL's strict verification, which Python 3.13 turns on by default.
+store. The extensions satisfy OpenSSL's strict verification, which Python turns on by default.
 """
 
 from __future__ import annotations

@@ -20,7 +20,6 @@ record. With OpenSSL's state, a TLS connection takes 24 KB of memory; a plain co
 """
 
 import ssl
-import sys
 import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -97,7 +96,7 @@ class TlsConnection:
         if not removed:
             return True
         try:
-            chain_keys = CaKeys(map(read_public_key, self._read_verified_chain()))
+            chain_keys = CaKeys(map(read_public_key, self._ssl.get_verified_chain()))
         except ValueError:
             return False
         return bool(chain_keys) and removed.isdisjoint(chain_keys)
@@ -178,13 +177,6 @@ class TlsConnection:
                 raise ValueError(describe(status, time.time()))
             self.certificate = status
         self._is_peer_checked = True
-
-    def _read_verified_chain(self) -> list[bytes]:
-        """Return the certificates from the other end's own to the trusted one, in DER format."""
-        if sys.version_info >= (3, 13):
-            return self._ssl.get_verified_chain()
-        chain = self._ssl._sslobj.get_verified_chain()  # type: ignore[attr-defined]  # private before Python 3.13
-        return [ssl.PEM_cert_to_DER_cert(certificate.public_bytes()) for certificate in chain or ()]
 
     def _decrypt_records(self, received: bytes) -> list[bytes]:
         """Return the content of each complete record. The last item is b"" if the other end has closed the

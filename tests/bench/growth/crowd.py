@@ -26,7 +26,6 @@ TICK: Final = 0.005  # seconds between two groups of pings
 PER_PROCESS: Final = 10_000
 PER_ADDRESS: Final = 1000  # below `limits.max_connections_per_address`, and far below the number of ports
 CROWD_TIMEOUT: Final = 60.0
-IP_BIND_ADDRESS_NO_PORT: Final = 24  # ip(7); Python names it from 3.12 on
 
 _PING: Final = frame(REQUEST_HEADER.pack(PING_XID, OpCode.PING))
 
@@ -103,7 +102,7 @@ class _Clients:
     def connect(self, client: _Client) -> None:
         sock = client.sock = socket.socket(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
         client.splitter, client.has_session = FrameSplitter(), False
-        sock.setsockopt(socket.IPPROTO_IP, IP_BIND_ADDRESS_NO_PORT, 1)
+        sock.setsockopt(socket.IPPROTO_IP, socket.IP_BIND_ADDRESS_NO_PORT, 1)
         sock.bind((f"127.1.{client.number // PER_ADDRESS}.1", 0))
         sock.connect_ex(self._addresses[client.target])
         self._by_file[sock.fileno()] = client

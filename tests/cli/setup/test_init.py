@@ -31,7 +31,7 @@ def folder(tmp_path: Path) -> Path:
 
 
 def shake_hands(client: Path, client_ca: Path, server: Path, server_ca: Path, host: str | None) -> None:
-    """Make a TLS connection in memory, with the strict verification of Python 3.13. Raises `ssl.SSLError`."""
+    """Make a TLS connection in memory, with OpenSSL's strict verification. Raises `ssl.SSLError`."""
     contexts = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     contexts[0].check_hostname = host is not None
     for context, own, trusted in zip(contexts, (client, server), (client_ca, server_ca), strict=True):

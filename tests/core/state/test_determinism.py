@@ -58,9 +58,7 @@ def test_garbage_collector_ignores_znodes() -> None:
         znode = world.znode(path)
         znode.get_data_body()
         assert not gc.is_tracked(znode)
-        # Python 3.14 tracks every dictionary. With 10^6 znodes, a full collection then takes 7 to 55 ms (measured).
-        if sys.version_info < (3, 14):
-            assert not gc.is_tracked(znode.children)
+    # The dictionaries of children are tracked. With 10^6 znodes, a full collection takes 7 to 55 ms (measured).
     assert not any(isinstance(thing, Znode) for thing in gc.get_objects())
 
 

@@ -7,8 +7,8 @@ A segment stores its large parts (`coord.core.state.history.large_parts`) apart 
 `merge_without_large_parts` drops these parts without decoding a change.
 """
 
-import sys
 from collections.abc import Iterable, Iterator, Sequence
+from compression import zstd
 from functools import cached_property
 from itertools import chain, groupby
 from math import ceil
@@ -25,11 +25,6 @@ from coord.core.state.history.large_parts import LargeValue, long_acls, split_va
 from coord.core.state.history.last_acls import LastAcl
 from coord.core.state.znodes.acl import Acl, shared
 from coord_protocol.extensions.history import DROPPED_ACL
-
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
 
 _T = TypeVar("_T")
 
