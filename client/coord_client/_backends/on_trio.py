@@ -14,7 +14,6 @@ from coord_client._grants.grant import GrantState
 from coord_client._grants.messages import report_overdue
 from coord_client._runtime.clock import Clock, Timer
 from coord_client._runtime.ctrl_c import call_interruptibly
-from coord_client._runtime.event_loop import current_task
 
 A = TypeVar("A")
 T = TypeVar("T")
@@ -55,8 +54,6 @@ class TrioBackend:
 
     def __init__(self) -> None:
         self.clock = Clock(self._set_alarm)
-        self.checkpoint_if_cancelled: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint_if_cancelled
-        self.current_task: Callable[[], object] = current_task
         self._alarm: trio.CancelScope | None = None
         """Scope of the task that waits for the clock's alarm. trio has no timers without a task."""
         with outside_of_blocks():

@@ -16,10 +16,6 @@ class Backend(Protocol):
     """The event loop of one client."""
 
     clock: Clock
-    checkpoint_if_cancelled: Callable[[], Awaitable[None]]
-    current_task: Callable[[], object]
-    """These two are for code that runs in this loop, and need not search for it. On asyncio in Python 3.11, each search
-    makes a system call, and the searches of one lock were 4 % of its CPU time."""
 
     def find_effective_deadline(self) -> float:
         """Return the time at which the running task is cancelled; -inf if it already is."""

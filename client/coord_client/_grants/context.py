@@ -152,11 +152,11 @@ def is_in_cancelled_block() -> bool:
     return any(grant.life.is_cancelled_by_stop or grant.has_ended for grant in current_blocks())
 
 
-async def raise_if_cancelled(backend: Backend | None = None) -> None:
-    """Raise a pending cancellation. Otherwise return without yielding. It is faster with the loop's `backend`."""
+async def raise_if_cancelled() -> None:
+    """Raise a pending cancellation. Otherwise return without yielding."""
     # The first check sees only anyio's cancel scopes. On asyncio, an enclosing grant cancels its block without such a
     # scope, and only a full checkpoint raises that cancellation.
-    await (backend or anyio.lowlevel).checkpoint_if_cancelled()
+    await anyio.lowlevel.checkpoint_if_cancelled()
     if is_in_cancelled_block():
         await anyio.lowlevel.checkpoint()
 
@@ -208,9 +208,9 @@ def act_inside_of(blocks: Nesting) -> None:
     act_for_thread(None, blocks)
 
 
-def current_holder(backend: Backend | None = None) -> object:
-    """Return the current task, or the thread or task for which it acts. See `Backend.current_task`."""
-    holder = _acting_for.get() or (current_task() if backend is None else backend.current_task())
+def current_holder() -> object:
+    """Return the current task, or the thread or task for which it acts."""
+    holder = _acting_for.get() or current_task()
     return task_holders.get(holder, holder)
 
 

@@ -11,7 +11,6 @@ from types import TracebackType
 from typing import Any, Final, TypeVar
 
 import anyio
-import anyio.lowlevel
 
 from coord_client._backends.on_asyncio.block import AsyncioBlock, find_asyncio_blocks
 from coord_client._backends.on_asyncio.checks import check_tasks_and_futures
@@ -36,13 +35,7 @@ class AsyncioBackend:
     def __init__(self) -> None:
         self.clock = Clock(self._set_alarm)
         self._loop = asyncio.get_running_loop()
-        # Each function of anyio first searches for the running library. The three searches were 2.6 % of a lock.
-        # anyio does not promise `backend_class`, so its modules, which have the same names, stand in for it.
-        token = anyio.lowlevel.current_token()
-        self.checkpoint_if_cancelled = getattr(token, "backend_class", anyio.lowlevel).checkpoint_if_cancelled
-        self._find_deadline: Callable[[], float] = getattr(token, "backend_class", anyio).current_effective_deadline
         self._scope_class = type(anyio.CancelScope())
-        self.current_task: Callable[[], object] = partial(asyncio.current_task, self._loop)
         self._alarm: asyncio.Handle | None = None
         self._top_task: Task | None = None
         self._is_for_threads = is_acting_for_thread()
@@ -56,7 +49,7 @@ class AsyncioBackend:
 
     def find_effective_deadline(self) -> float:
         task = asyncio.current_task(self._loop)
-        return -inf if task is not None and task.cancelling() else self._find_deadline()
+        return -inf if task is not None and task.cancelling() else anyio.current_effective_deadline()
 
     def new_shield(self, deadline: float) -> _Shield:
         return _Shield(self._scope_class(shield=True), self.clock, deadline)

@@ -82,7 +82,7 @@ class Held(Grant):
         self._contender = contender
         self._leave_local_queue = leave_local_queue
         self._on_released = on_released
-        self._holder = current_holder(session.backend)
+        self._holder = current_holder()
         """The task or thread that has acquired the lock."""
         self._acquired_for: Sequence[object] = ()
         """The tasks that have awaited the holder's `acquire`, as through `asyncio.gather`."""

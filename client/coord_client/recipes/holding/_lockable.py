@@ -223,7 +223,7 @@ class Lockable(Generic[H]):
 
     async def __aenter__(self) -> H:
         """Acquire the grant for the block. Raises the errors of `acquire`."""
-        owner = identify_block_owner(self._client.session.backend)
+        owner = identify_block_owner()
         held = await self._acquire(self.timeout)
         held._block_owner = owner
         self._open_blocks.setdefault(owner, []).append(held)
@@ -237,7 +237,7 @@ class Lockable(Generic[H]):
         if session.loop.is_inherited:
             return await self._leave_inherited_block(error)
         session.require_own_loop()
-        owner = identify_block_owner(session.backend)
+        owner = identify_block_owner()
         if owner in self._open_blocks:
             held = self._open_blocks[owner][-1]  # the blocks of one generator or task are nested
         else:  # an `AsyncExitStack` or a wrapper has entered the block in another task
@@ -346,7 +346,7 @@ class Lockable(Generic[H]):
         session = self._client.session
         session.require_own_loop()  # which lets any loop use a closed client
         require_free_permit(self._client, self.path, self._name_format.permits, timeout)
-        await raise_if_cancelled(None if session.is_closed else session.backend)  # a cancelled caller creates no znode
+        await raise_if_cancelled()  # a cancelled caller creates no znode
         if self._name_format.permits == 1:  # another permit or reader may be a mere step of the work
             record_lock_request(self.path)
         return OwnContender(self._client, self.path, self._name_format, self.name)

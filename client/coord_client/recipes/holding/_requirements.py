@@ -47,7 +47,7 @@ def require_free_permit(client: BaseClient, path: str, permits: int = 1, timeout
     A call with a timeout may wait for the caller's earlier `acquire`. That lock can belong to an earlier request of a
     thread pool, which has left the release to another thread.
     """
-    holder = current_holder(client.session.backend)
+    holder = current_holder()
     znodes = client.session.grants.holders.get((path, holder))
     if not znodes:
         return

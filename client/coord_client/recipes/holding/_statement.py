@@ -6,11 +6,11 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from inspect import CO_ASYNC_GENERATOR
 from types import TracebackType
 
-from coord_client._grants.backend import Backend
 from coord_client._grants.context import raise_if_cancelled
 from coord_client._grants.messages import build_release_error
 from coord_client._grants.statement import GrantStatement
 from coord_client._runtime.causes import raise_unchanged
+from coord_client._runtime.event_loop import current_task
 from coord_client.recipes._common.recovery import delete_together
 from coord_client.recipes.holding._held import Held
 
@@ -83,7 +83,7 @@ def _release_together(locks: tuple[Held, ...]) -> Awaitable[None]:
     return deletions[0]() if len(deletions) == 1 else delete_together(locks[0]._client, deletions)
 
 
-def identify_block_owner(backend: Backend) -> object:
+def identify_block_owner() -> object:
     """Return the frame of the async generator that awaits `__aenter__` or `__aexit__`, or else the current task.
 
     A task does not identify a generator's block, because another task may resume or close the generator, as asyncio
@@ -94,4 +94,4 @@ def identify_block_owner(backend: Backend) -> object:
     caller = sys._getframe(1).f_back  # None if the method is the whole task
     if caller is not None and caller.f_code.co_flags & CO_ASYNC_GENERATOR:
         return caller
-    return backend.current_task()
+    return current_task()
