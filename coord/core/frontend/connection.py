@@ -110,12 +110,6 @@ class Served(Enum):
     """The connection is blocked, and the same request must be served again later."""
 
 
-# In Python 3.11, each access to a member of an Enum costs 2 % of a pipelined read, and each read needs four accesses.
-OPEN: Final = Phase.OPEN
-FAST: Final = Served.FAST
-SLOW: Final = Served.SLOW
-BLOCKED: Final = Served.BLOCKED
-
 Wait = Callable[[Callable[[], None]], None]
 """A step that has to wait yields this function. It gets the function that schedules the next step."""
 
@@ -334,7 +328,7 @@ class Connection:
         assert self.queue.pending, "a blocked connection is resumed by the reply to an earlier request"
         self.inbox.received -= 1  # the request is counted again when it is served
         self.pause(Pause.BLOCKED)
-        return BLOCKED
+        return Served.BLOCKED
 
     def count_unsent(self, size: int) -> None:
         """Count bytes of large or held output. Above `MAX_LARGE_BYTES`, pause the connection until the client has read

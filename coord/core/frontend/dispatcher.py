@@ -25,12 +25,8 @@ from typing import Annotated, Final
 
 from coord.core.frontend import reply_encoding
 from coord.core.frontend.connection import (
-    BLOCKED,
-    FAST,
     LONG_WRITE_BYTES,
     MAX_QUEUED_BYTES,
-    OPEN,
-    SLOW,
     Connection,
     Observer,
     Phase,
@@ -105,7 +101,7 @@ class DispatchContext:
         if operation.needs_operator and not connection.caller.is_operator:
             remedy = "use the operator's profile" if connection.caller.application else HOW_TO_BECOME_OPERATOR
             self.reply.reply_to(connection, operation, xid, frame).fail(Code.NOT_OPERATOR, remedy)
-            return SLOW
+            return Served.SLOW
         if operation.runs_alone and connection.queue.pending:
             return connection.block()
         return None
@@ -151,16 +147,16 @@ class Dispatcher:
         """Serve one frame of a connection that has no pause. `frame` does not include its length."""
         # Handle missing logins, handshakes and malformed headers.
         if self._logins.is_required and self._logins.refuse_without_identity(connection, frame):
-            return SLOW
+            return Served.SLOW
         phase = connection.phase
-        if phase is not OPEN and phase is Phase.HANDSHAKE:
+        if phase is Phase.HANDSHAKE:
             self._handlers.handshake(connection, frame)
-            return FAST
+            return Served.FAST
         try:
             xid, opcode = _unpack_header(frame)
         except struct_error:
             self._context.reply.connections.close(connection)
-            return FAST
+            return Served.FAST
 
         # Apply backpressure if the audit log or the connection's queue is full.
         if self._listener is not None and self._must_wait_for(self._listener, connection.caller, opcode):
@@ -174,8 +170,8 @@ class Dispatcher:
         # Enforce application boundaries and read-only mode.
         has_boundaries = connection.caller.application or APPS_PATH in self._machine.znodes
         if has_boundaries and self._refuse_beyond_boundary(connection, opcode, xid, frame):
-            return SLOW
-        if phase is not OPEN and (served := self._serve_read_only(connection, opcode, xid, frame)) is not None:
+            return Served.SLOW
+        if phase is not Phase.OPEN and (served := self._serve_read_only(connection, opcode, xid, frame)) is not None:
             return served
 
         # Dispatch by opcode.
@@ -230,7 +226,7 @@ class Dispatcher:
                 return context.write_to_backend(backend, operation, connection, xid, frame)
         context.touch(connection)
         context.reply.reply_to(connection, operation, xid, frame).fail(Code.NOT_READ_ONLY)
-        return SLOW
+        return Served.SLOW
 
     def _works_without_quorum(self, operation: Operation, frame: bytes) -> bool:
         policies = self._machine.indexes.policies
@@ -254,14 +250,14 @@ class Dispatcher:
                 self._handlers.connection[opcode](connection, xid, frame)
         except REFUSALS as error:
             Reply(context.reply, connection, xid).refuse(error)
-        return FAST if operation.is_cheap else SLOW
+        return Served.FAST if operation.is_cheap else Served.SLOW
 
     def _serve_unknown(self, connection: Connection, xid: int) -> Served:
         """Reply with Unimplemented and the zxid -1, and then close the connection, as ZooKeeper does."""
         self._context.touch(connection)
         replies = self._context.reply.replies
         replies.end(connection, xid, lambda xid, zxid: reply_encoding.error(xid, -1, Code.UNIMPLEMENTED))
-        return SLOW
+        return Served.SLOW
 
 
 def _begins_below(application: str, frame: bytes) -> bool:
@@ -300,7 +296,7 @@ class ReadDispatcher:
             if len(frame) > LONG_READ_BYTES and (steps := router.steps_to_route(operation, frame)) is not None:
                 return self._serve_after(steps, connection, frame)
             if (route := router.route_read(operation, frame)) is not None:
-                if connection.phase is not OPEN or not route.backend.reads_like_plain_tree():
+                if connection.phase is not Phase.OPEN or not route.backend.reads_like_plain_tree():
                     return self._context.mounted.read(route, connection, operation, xid, frame)
                 connection.queue.confirmed_xid = None
 
@@ -313,9 +309,9 @@ class ReadDispatcher:
             reply = handler(connection.caller, xid, frame)
         except Exception as error:
             self._context.reply.replies.send_failure(connection, xid, error)
-            return FAST
+            return Served.FAST
         self._output.enqueue(connection, reply)  # type: ignore[arg-type]  # a cheap read has no steps
-        return SLOW if connection.outbox.large_bytes else FAST
+        return Served.SLOW if connection.outbox.large_bytes else Served.FAST
 
     def _answer_in_order(self, caller: Caller, xid: int, frame: bytes) -> bytes | ReplySteps:
         """Answer a read that may have waited. Its znode may have got a backend with data of its own meanwhile."""
@@ -335,7 +331,7 @@ class ReadDispatcher:
             return connection.block()
         connection.inbox.received -= 1  # the request is counted again when it is served
         self._context.backlog.serve_in_steps(connection, steps, len(frame))
-        return BLOCKED
+        return Served.BLOCKED
 
 
 class WriteDispatcher:
@@ -376,7 +372,7 @@ class WriteDispatcher:
                     return connection.block()
                 steps = self._propose_in_steps(connection, xid, frame, number)
                 self._context.backlog.serve_in_steps(connection, steps, len(frame))
-                return SLOW
+                return Served.SLOW
             queue.longest_write = max(queue.longest_write, len(frame))
 
         # Convert the request into a command.
@@ -387,14 +383,14 @@ class WriteDispatcher:
             command = commands.encode(body, caller.session, caller.epoch, number)
         except REFUSALS as error:
             self._refuse(connection, xid, observer, error)
-            return FAST
+            return Served.FAST
 
         # Reserve the reply's slot, and propose the command.
         encode = self._encode if self._encoder_for is None else self._encoder_for(caller, frame)
         slot = Slot(connection, xid, self._clock.now, encode, observer)
         queue.pending.append(slot)
         self._replies.propose(slot, command, slot, operations)
-        return FAST
+        return Served.FAST
 
     def _propose_in_steps(
         self, connection: Connection, xid: int, frame: bytes, number: WriteNumber | None

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from coord.core.frontend import reply_encoding
-from coord.core.frontend.connection import FAST, Answer, Connection, Served, Slot
+from coord.core.frontend.connection import Answer, Connection, Served, Slot
 from coord.core.frontend.dispatcher import Dispatcher
 from coord.core.frontend.flow.read_scheduler import ReadScheduler
 from coord.core.frontend.flow.reply_queue import Encode, ReplyQueue
@@ -235,7 +235,7 @@ def read_looks_before_its_own_write_is_applied(patch: pytest.MonkeyPatch) -> Non
             return serve(self, connection, operation, xid, frame)
         reply = self.reads.handlers[operation.opcode](connection.caller, xid, frame)
         connection.queue.pending.append(Slot(connection, xid, self._clock.now, answer=lambda *_: reply))
-        return FAST
+        return Served.FAST
 
     patch.setattr(ReadScheduler, "serve", serve_early)
 

@@ -10,7 +10,7 @@ If the waiting or incomplete requests of all connections, together with the held
 from collections import deque
 from typing import Annotated, Final
 
-from coord.core.frontend.connection import BLOCKED, SMALL_BYTES, Connection, Pause, Phase, Served, Steps
+from coord.core.frontend.connection import SMALL_BYTES, Connection, Pause, Phase, Served, Steps
 from coord.core.frontend.connections import Connections
 from coord.core.frontend.flow.output import ClientOutput
 from coord.core.limits import Limit
@@ -70,7 +70,7 @@ class Backlog:
             self.retry_at = now + RETRY_PAUSE
         self.postponed.append(connection)
         connection.pause(Pause.LISTENER_FULL)
-        return BLOCKED
+        return Served.BLOCKED
 
     def retry_postponed(self, now: float) -> None:
         """Schedule the postponed connections again, if their pause is over.

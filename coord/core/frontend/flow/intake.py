@@ -17,7 +17,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Annotated, Final
 
-from coord.core.frontend.connection import BLOCKED, OPEN, SLOW, Connection, Pause, Phase, Steps
+from coord.core.frontend.connection import Connection, Pause, Phase, Served, Steps
 from coord.core.frontend.connections import Connections
 from coord.core.frontend.dispatcher import Dispatcher
 from coord.core.frontend.events import ClientEvent, FrameTooLong
@@ -101,10 +101,10 @@ class Intake:
             return
 
         self._served_bytes += size
-        if served is BLOCKED:
+        if served is Served.BLOCKED:
             connection.inbox.unread += data
             self._backlog.count(size)
-        if served is SLOW or self._served_bytes > SLICE_BYTES:
+        if served is Served.SLOW or self._served_bytes > SLICE_BYTES:
             self._check_budget()
 
     def on_drained(self, connection: Connection) -> None:
@@ -161,7 +161,7 @@ class Intake:
         inbox = connection.inbox
         inbox.unread += data
 
-        may_ping = connection.phase is OPEN and Pause.ENDING not in connection.pauses
+        may_ping = connection.phase is Phase.OPEN and Pause.ENDING not in connection.pauses
         if may_ping and _PING in data and _remove_ping(inbox.unread):
             # A ping is cheap, and its reply keeps the client connected.
             self._dispatcher.serve(connection, _PING[LENGTH.size :])
@@ -181,7 +181,7 @@ class Intake:
 
     def _defer_requests(self, connection: Connection) -> None:
         """Leave the unread requests of a connection for later. They already count as a heartbeat."""
-        if connection.phase is OPEN:
+        if connection.phase is Phase.OPEN:
             self._keep_alives.touch(connection)
         self._backlog.schedule(connection)
         self._limit_reading(connection)
@@ -235,11 +235,11 @@ class Intake:
             except Exception as error:  # a defect in one handler must not stop the server
                 self._connections.close_failed(connection, error)
                 return
-            if served is not BLOCKED:
+            if served is not Served.BLOCKED:
                 offset = end
 
             # After each slice, stop if the budget is spent or other connections are waiting.
-            if served is SLOW or offset > slice_end:
+            if served is Served.SLOW or offset > slice_end:
                 slice_end = offset + SLICE_BYTES
                 self._check_budget()
                 if self.is_spent or self._backlog.has_work:

@@ -7,7 +7,7 @@ earlier requests are answered. That delays all callers of a client, so `ReadHand
 
 from functools import partial
 
-from coord.core.frontend.connection import FAST, MAX_QUEUED_BYTES, SLOT_BYTES, SLOW, Answer, Connection, Served, Slot
+from coord.core.frontend.connection import MAX_QUEUED_BYTES, SLOT_BYTES, Answer, Connection, Served, Slot
 from coord.core.frontend.flow.reply_queue import ReplyQueue
 from coord.core.frontend.handlers.reads import ReadHandler
 from coord.core.frontend.operations import Operation
@@ -32,7 +32,7 @@ class ReadScheduler:
 
         if not queue.pending:
             self._replies.answer_read(connection, operation, answer, xid, frame)
-            return FAST if operation.is_cheap and not connection.outbox.large_bytes else SLOW
+            return Served.FAST if operation.is_cheap and not connection.outbox.large_bytes else Served.SLOW
 
         # Estimate the reply's size. The read may return the data of a long write that is still pending.
         weight = SLOT_BYTES + len(frame) + self.reads.weigh(operation, frame)
@@ -43,7 +43,7 @@ class ReadScheduler:
 
         now = self._clock.now
         self._replies.append(Slot(connection, xid, now, answer=answer, frame=frame, weight=weight, read=operation))
-        return FAST
+        return Served.FAST
 
     def serve_when_current(self, connection: Connection, operation: Operation, xid: int, frame: bytes) -> Served:
         """Answer a read when this server has applied all entries that are committed now."""
@@ -54,7 +54,7 @@ class ReadScheduler:
             slot = replies.reserve(connection, xid, frame=frame, weight=weight)
             slot.read = operation
             replies.when_current(slot, partial(replies.settle, slot, self.handlers[operation.opcode]))
-            return FAST
+            return Served.FAST
 
         if not queue.pending:
             # The reply is long, and may need several turns, so a placeholder waits for the quorum round, and the read

@@ -19,7 +19,6 @@ from coord.core.frontend.connection import (
     MAX_ANSWERED_BYTES,
     MAX_QUEUED_BYTES,
     MAX_UNSENT_BYTES,
-    OPEN,
     SLOT_BYTES,
     Answer,
     Connection,
@@ -128,7 +127,7 @@ class ReplyQueue:
         if slot.observer is not None:
             slot.observer(reply, zxid)
         connection = slot.connection
-        if connection.phase is not OPEN:
+        if connection.phase is not Phase.OPEN:
             return
 
         # A lost session closes the connection. For an exceeded quota, the SDK also learns which limit was hit.

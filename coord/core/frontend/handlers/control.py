@@ -7,7 +7,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from coord.core.frontend import reply_encoding
-from coord.core.frontend.connection import OPEN, Connection, Pause, Slot
+from coord.core.frontend.connection import Connection, Pause, Phase, Slot
 from coord.core.frontend.flow.backlog import Backlog
 from coord.core.frontend.flow.reply_queue import REFUSALS
 from coord.core.frontend.handlers.reads import ReadHandler
@@ -70,7 +70,7 @@ class ControlRequests:
         ZooKeeper's clients take it like any other reply, so it need not wait for the log: these clients are served as
         usual while a leader is being replaced.
         """
-        if connection.phase is not OPEN:
+        if connection.phase is not Phase.OPEN:
             self._replies.answer_in_order(connection, PING_XID, reply_encoding.ok)
         elif connection.caller.has_extensions:
             connection.liveness.pings += 1
@@ -124,7 +124,7 @@ class ControlRequests:
         return replace(znode, mzxid=_UNSEEN_ZXID, pzxid=_UNSEEN_ZXID)
 
     def _close_session(self, connection: Connection, xid: int, frame: bytes) -> None:
-        if connection.phase is not OPEN:  # the log does not know the placeholder session of a read-only client
+        if connection.phase is not Phase.OPEN:  # the log does not know the placeholder session of a read-only client
             self._replies.end(connection, xid, reply_encoding.ok)
             return
 
@@ -143,7 +143,7 @@ class ControlRequests:
 
         if outcome is not None:  # the session has expired, or has moved to another connection
             self._connections.close(connection)
-        elif connection.phase is OPEN:
+        elif connection.phase is Phase.OPEN:
             # The session has lived until now. No keep-alive can confirm that any more, so the output that waits for
             # one, such as the reply to a ping just before this request, is released here.
             connection.liveness.confirmed_request_at = self._clock.now

@@ -16,7 +16,7 @@ from math import inf
 from typing import Annotated, Final, NamedTuple
 
 from coord.core.frontend import reply_encoding
-from coord.core.frontend.connection import OPEN, Connection, Pause
+from coord.core.frontend.connection import Connection, Pause, Phase
 from coord.core.frontend.connections import Connections
 from coord.core.frontend.flow.output import ClientOutput
 from coord.core.frontend.turn.clock import TurnClock
@@ -94,7 +94,8 @@ class KeepAlives:
             liveness.unconfirmed_since = now
         liveness.last_request_at = now
 
-        if not liveness.is_in_next_keep_alive and connection.phase is OPEN:  # the log does not know a read-only session
+        # The log does not know a read-only session.
+        if not liveness.is_in_next_keep_alive and connection.phase is Phase.OPEN:
             liveness.is_in_next_keep_alive = True
             self.touched.append(connection)
             if connection.id in self._output.held and not connection.may_reply(now):
@@ -202,7 +203,7 @@ class KeepAlives:
     def _confirm(self, heartbeat: _Heartbeat) -> None:
         """Handle a heartbeat that the log has recorded: release the client's held output, and answer its pings."""
         connection, last_request_at, pings = heartbeat
-        if connection.phase is not OPEN:
+        if connection.phase is not Phase.OPEN:
             return
 
         connection.liveness.confirmed_request_at = max(connection.liveness.confirmed_request_at, last_request_at)

@@ -14,14 +14,7 @@ Read-only mode
 from collections.abc import Callable
 from functools import partial
 
-from coord.core.frontend.connection import (
-    FAST,
-    LONG_WRITE_BYTES,
-    OPEN,
-    SLOW,
-    Connection,
-    Served,
-)
+from coord.core.frontend.connection import LONG_WRITE_BYTES, Connection, Phase, Served
 from coord.core.frontend.flow.read_scheduler import ReadScheduler
 from coord.core.frontend.operations import Operation
 from coord.core.frontend.reply import Reply, ReplyContext
@@ -62,13 +55,13 @@ class MountedRequests:
         backend = route.backend
         queue = connection.queue
 
-        if connection.phase is not OPEN and not backend.has_own_data:
+        if connection.phase is not Phase.OPEN and not backend.has_own_data:
             self._context.reply_to(connection, operation, xid, frame).fail(Code.NOT_READ_ONLY)
-            return FAST
+            return Served.FAST
         if route.conflict:
             text = f"one request cannot read {route.name} znodes and {route.conflict} znodes: read them separately"
             self._context.reply_to(connection, operation, xid, frame).refuse(build_refusal(connection.caller, text))
-            return SLOW
+            return Served.SLOW
 
         scheduler = self.schedulers[backend]
         has_had_quorum_round = queue.confirmed_xid == xid
@@ -77,11 +70,11 @@ class MountedRequests:
         if plan is ReadPlan.NOW or (has_had_quorum_round and not backend.has_own_data):
             served = scheduler.serve(connection, operation, xid, frame)
             # A view may have to compute its znodes, so no read of it is known to be cheap.
-            return SLOW if served is FAST and backend.has_own_data else served
+            return Served.SLOW if served is Served.FAST and backend.has_own_data else served
         if plan is ReadPlan.AFTER_QUORUM_ROUND:
             return scheduler.serve_when_current(connection, operation, xid, frame)
         self._context.reply_to(connection, operation, xid, frame).disconnect()
-        return FAST
+        return Served.FAST
 
     def backend_for_write(self, operation: Operation, frame: bytes) -> Backend | None:
         """Return the backend that serves a write, or None if the write belongs in the log."""
@@ -123,7 +116,7 @@ class MountedRequests:
         reply.run(partial(self._check_and_serve, backend, operation), request)
         if queue.pending and len(frame) > LONG_WRITE_BYTES:
             queue.longest_write = max(queue.longest_write, len(frame))
-        return SLOW
+        return Served.SLOW
 
     def _check_and_serve(self, backend: Backend, operation: Operation, request: Request, reply: Reply) -> None:
         """Check a write's session and ACLs, and pass it to the backend. Disconnect the client if it has lost its

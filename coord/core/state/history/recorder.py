@@ -14,10 +14,6 @@ from coord.core.state.znodes.znode import Znode
 from coord_protocol.extensions.history import DeletionReason
 from coord_protocol.records import EventType
 
-# Plain numbers, because reading a member of an Enum, and encoding it, each take as long as a function call.
-_CREATED: Final = int(EventType.CREATED)
-_DATA_CHANGED: Final = int(EventType.DATA_CHANGED)
-
 MAX_REPEATED_DATA_BYTES: Final = 4096
 """Longest data that the history records for a raiseSequence, which does not change the data. Without this limit, a
 short command could add megabytes to the history."""
@@ -48,7 +44,7 @@ class Recorder:
         return RecordedChange(
             zxid,
             self.time_ms,
-            _CREATED if old is None else _DATA_CHANGED,
+            EventType.CREATED if old is None else EventType.DATA_CHANGED,
             path,
             0,  # the reason, which only deletions have
             None if author is None else author.identification or author.describe(),
