@@ -6,17 +6,15 @@ A test waits for a condition instead of a fixed time. It then passes on a slow m
 import inspect
 import time
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 import anyio
-
-T = TypeVar("T")
 
 WAIT_TIMEOUT: Final = 60.0  # seconds; reached only by a failing test
 POLL_PAUSE: Final = 0.01  # seconds between two checks of a condition
 
 
-def wait_until(
+def wait_until[T](
     condition: Callable[[], T | None],
     what: str = "",
     *,

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import json
 from math import inf
-from typing import Final, Generic, Literal, NamedTuple, TypeVar, get_args
+from typing import Final, Literal, NamedTuple, get_args
 
 import anyio
 
@@ -43,8 +43,6 @@ from coord_protocol.requests import (
 
 __all__ = ["Answer", "Reads"]
 
-S = TypeVar("S")
-T = TypeVar("T")
 
 ReadConsistency = Literal["session", "any", "linearizable", "leader"]
 
@@ -56,7 +54,7 @@ PAUSE: Final = 0.1  # seconds before a read is repeated if the client cannot mov
 SAME_MEMBER_LIMIT: Final = 8  # connections that all reach one member, after which an address counts as one server
 
 
-class Answer(NamedTuple, Generic[T]):
+class Answer[T](NamedTuple):
     """The result of a read through `Client.reads`, together with the server that has answered and how fresh it was."""
 
     value: T
@@ -73,7 +71,7 @@ class Answer(NamedTuple, Generic[T]):
     server: int
     """Member id of the server."""
 
-    def _with_value(self, value: S) -> Answer[S]:
+    def _with_value[S](self, value: S) -> Answer[S]:
         """Return the same answer with another value."""
         return Answer(value, self.zxid, self.age_ms, self.server)
 

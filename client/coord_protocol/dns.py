@@ -23,11 +23,9 @@ from contextlib import suppress
 from functools import lru_cache
 from ipaddress import ip_address
 from math import inf
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from coord_protocol.address import Address
-
-T = TypeVar("T")
 
 LOOK_UP_TIMEOUT: Final = 30.0
 """Seconds to wait for a name's first lookup. glibc waits 5 s for each dead name server, and for each search domain."""
@@ -177,7 +175,7 @@ def describe(error: BaseException) -> str:
     return str(error) or type(error).__name__
 
 
-def in_daemon_thread(function: Callable[[], T]) -> Future[T]:
+def in_daemon_thread[T](function: Callable[[], T]) -> Future[T]:
     """Run a blocking function in a daemon thread, and return a future for its outcome.
 
     An executor would not do: it refuses work once the main thread has ended, and a call that hangs in it delays the

@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from ipaddress import ip_address
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from anyio import TypedAttributeProvider
 from anyio.abc import SocketAttribute
@@ -42,10 +42,8 @@ if TYPE_CHECKING:
 
 OTHER_SERVER_TIMEOUT: Final = 1.0  # seconds to connect to each other server; most are on other machines, and not needed
 
-T = TypeVar("T")
 
-
-async def as_operator(client: Client, work: Callable[[Client], Awaitable[T]]) -> T:
+async def as_operator[T](client: Client, work: Callable[[Client], Awaitable[T]]) -> T:
     """Return the result of `work(client)`. If that raises `NoAuth`, repeat it with a client that is an operator.
 
     The work is also repeated after `QuotaExceeded`, because operators may set ACLs and quotas even at a limit.

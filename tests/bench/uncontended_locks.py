@@ -112,7 +112,7 @@ def main(*, rounds: int, duration: float, data: Path | None) -> None:
     names = [*CANDIDATES, *volatile]
     command = f"python -m tests.bench.uncontended_locks --rounds {rounds} --duration {duration:g}"
     plain, secure = results.values["servers"][COORD], results.values["secure servers"][COORD]
-    cost = statistics.median(map(truediv, secure, plain))
+    cost = statistics.median(map(truediv, secure, plain, strict=False))
     conditions = [
         f"Medians of {rounds} rounds, candidates interleaved.",
         f"Within a round, a lock costs the secure cluster {cost:.2f} times the CPU time of the plain cluster.",

@@ -2,14 +2,12 @@
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 import anyio.to_thread
 from kazoo.client import KazooClient
 
 from tests.client.client_world import ClientWorld
-
-T = TypeVar("T")
 
 
 @asynccontextmanager
@@ -24,6 +22,6 @@ async def kazoo_of(world: ClientWorld) -> AsyncIterator[KazooClient]:
         await in_thread(kazoo.close)
 
 
-async def in_thread(call: Callable[..., T], *args: Any) -> T:
+async def in_thread[T](call: Callable[..., T], *args: Any) -> T:
     """Run a blocking call in a thread and return its result. The thread is abandoned if the test is cancelled."""
     return await anyio.to_thread.run_sync(call, *args, abandon_on_cancel=True)

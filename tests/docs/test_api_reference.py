@@ -72,8 +72,15 @@ MISSING = object()
 
 
 @asynccontextmanager
-async def open_pairs(left: Key, /, *pairs: Pair) -> AsyncIterator[Pair]:
+async def open_pairs(left: Key, /, *pairs: "Pair") -> AsyncIterator[Pair]:  # noqa: UP037
     yield pairs[0]
+
+
+type Keys = list[Key]
+
+
+def choose[K: (int, str), V](keys: Keys, values: dict[K, V]) -> V:
+    return next(iter(values.values()))
 
 
 @overload
@@ -127,6 +134,7 @@ def test_build_fails_for_missing_name_and_for_missing_docstring(tmp_path: Path) 
     [
         ("open_pairs", ["open_pairs(left: int | str, /, *pairs: Pair) -> AbstractAsyncContextManager[Pair]"]),
         ("wait", ["wait(timeout: float = 2.5) -> None", "wait(*, until: object = ...) -> Literal['late']"]),
+        ("choose", ["choose[K: (int, str), V](keys: list[int | str], values: dict[K, V]) -> V"]),
         ("Pair", ["Pair(left: int)"]),
     ],
 )

@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextvars import copy_context
 from functools import partial
 from math import inf
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
 
@@ -14,9 +14,6 @@ from coord_client._grants.grant import GrantState
 from coord_client._grants.messages import report_overdue
 from coord_client._runtime.clock import Clock, Timer
 from coord_client._runtime.ctrl_c import call_interruptibly
-
-A = TypeVar("A")
-T = TypeVar("T")
 
 
 class TrioBlock(Block):
@@ -82,13 +79,13 @@ class TrioBackend:
     def open_block(self, grant: GrantState, *, tracks_work: bool = True) -> Block:
         return TrioBlock(grant)
 
-    async def call_work(self, work: Callable[[A], Awaitable[T]], argument: A) -> T:
+    async def call_work[A, T](self, work: Callable[[A], Awaitable[T]], argument: A) -> T:
         return await call_interruptibly(work, argument)
 
     def call_in_task(self, function: Callable[[], object]) -> None:
         function()  # even timers run in a task
 
-    def wrap_for_signal_handler(self, function: Callable[[A], object]) -> Callable[[A], object]:
+    def wrap_for_signal_handler[A](self, function: Callable[[A], object]) -> Callable[[A], object]:
         token = trio.lowlevel.current_trio_token()
         return lambda argument: token.run_sync_soon(function, argument)
 

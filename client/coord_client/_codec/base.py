@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import Any, NamedTuple, Protocol, TypeVar
-
-V = TypeVar("V")
+from typing import Any, NamedTuple, Protocol
 
 
 class Settings(NamedTuple):
@@ -18,7 +16,7 @@ class Settings(NamedTuple):
     """The error as a clause for the log, such as "has no data". It quotes no value of the data."""
 
 
-class Codec(Protocol[V]):
+class Codec[V](Protocol):
     """Encodes and decodes the values of one type. `path` is the znode to name in error messages."""
 
     def encode(self, path: str, value: V) -> bytes:

@@ -115,7 +115,7 @@ def _build_list_conversion(kind: Any, converter: cattrs.Converter) -> _Hook:
     def structure_fixed_tuple(plain: list[Any], _: Any) -> tuple[Any, ...]:
         if len(plain) != len(element_types):
             raise ValueError(f"{reprlib.repr(plain)} does not have {len(element_types)} elements")
-        return tuple(map(converter.structure, plain, element_types))
+        return tuple(map(converter.structure, plain, element_types, strict=True))
 
     if origin is tuple and element_types and ... not in element_types:
         return structure_fixed_tuple

@@ -6,7 +6,7 @@ import json
 import reprlib
 from codecs import BOM_UTF8
 from collections.abc import Callable, Collection
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 import cattrs
 
@@ -21,8 +21,6 @@ from coord_protocol.arguments import require_type
 from coord_protocol.default_flags import add_default_flags, read_default_flags, strip_default_flags
 from coord_protocol.errors import InvalidRecord
 
-V = TypeVar("V")
-
 _ENCODER: Final = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"))
 _LENIENT_ENCODER: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), default=lambda _: OPAQUE)
 _UNSUPPORTED: Final = "use bytes, a dataclass, an attrs class or a pydantic model, or pass a `converter` with hooks"
@@ -30,7 +28,7 @@ _UNREADABLE: Final = "run a release that knows its values, or correct, overwrite
 _UNDECLARED: Final = "run a release that knows the field, or declare the field in this release's class"
 
 
-class JsonCodec(Generic[V]):
+class JsonCodec[V]:
     """The `Codec` for the type `kind` of the recipe at `path`. Raises `TypeError` if `converter` lacks that type."""
 
     def __init__(self, path: str, kind: Any, converter: cattrs.Converter | None) -> None:

@@ -53,7 +53,7 @@ def find_near_misses(value: object, stored: Any, known: Any, read: Read) -> list
 
 def _group_similar_keys(value: object, stored: Any, known: Any) -> tuple[list[list[NearMiss]], dict[int, list[Any]]]:
     """Return the groups of keys that share their trials, and the sampled keys or indexes by the id of a collection."""
-    groups: dict[Hashable, list[NearMiss]] = {}
+    groups: dict[tuple[type, str, str, type], list[NearMiss]] = {}
     sampled: dict[int, list[Any]] = {}
     find_similar = cache(find_similar_names)  # the objects of a collection tend to have the same keys
 
@@ -152,7 +152,7 @@ def find_resetting(misses: list[NearMiss], current: object, encode: Callable[[An
     An object is compared with the current object on its route. Where the route ends early, at a list or a new key, the
     object may have moved, so it is compared with all objects of its class from there on.
     """
-    verdicts: dict[Hashable, bool] = {}
+    verdicts: dict[tuple[int, type, str], bool] = {}
 
     def resets(miss: NearMiss) -> bool:
         earlier = unwrap_root(current)

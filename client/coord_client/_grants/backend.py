@@ -2,14 +2,11 @@
 
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import AbstractContextManager
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from coord_client._grants.block import Block
 from coord_client._grants.grant import GrantState
 from coord_client._runtime.clock import Clock
-
-A = TypeVar("A")
-T = TypeVar("T")
 
 
 class Backend(Protocol):
@@ -26,13 +23,13 @@ class Backend(Protocol):
     def open_block(self, grant: GrantState, *, tracks_work: bool = True) -> Block:
         """Make the running task's code a block of `grant`. Without `tracks_work`, only that task belongs to it."""
 
-    async def call_work(self, work: Callable[[A], Awaitable[T]], argument: A) -> T:
+    async def call_work[A, T](self, work: Callable[[A], Awaitable[T]], argument: A) -> T:
         """Call a function of the application, so that nothing that it does to its task harms the caller."""
 
     def call_in_task(self, function: Callable[[], object]) -> None:
         """Call `function` at a place where it may start tasks, even if the caller is a timer."""
 
-    def wrap_for_signal_handler(self, function: Callable[[A], object]) -> Callable[[A], object]:
+    def wrap_for_signal_handler[A](self, function: Callable[[A], object]) -> Callable[[A], object]:
         """Return a function that a signal handler may call. It runs `function` in a task of the event loop."""
 
     def find_waiting_tasks(self) -> Sequence[object]:

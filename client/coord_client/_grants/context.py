@@ -19,7 +19,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from contextvars import Context, ContextVar
-from typing import Final, NoReturn, Protocol, TypeVar
+from typing import Final, NoReturn, Protocol
 
 import anyio
 import anyio.lowlevel
@@ -50,8 +50,6 @@ _open_thread_block: ContextVar[OpenBlock | None] = ContextVar("coord_client.open
 
 task_holders: Final[dict[object, object]] = {}
 """The tasks that hold grants in the name of another task, with that task: see `Backend.call_work`."""
-
-T = TypeVar("T")
 
 
 def enter_blocks(grants: Sequence[GrantState], entry: object) -> None:
@@ -188,7 +186,7 @@ class outside_of_blocks:  # noqa: N801  (not a generator, because each release e
         _acting_for.reset(self._acting_for_token)
 
 
-async def on_behalf_of(blocks: Nesting, work: Callable[[], Awaitable[T]]) -> T:
+async def on_behalf_of[T](blocks: Nesting, work: Callable[[], Awaitable[T]]) -> T:
     """Run `work` in a background task of the client, and refuse its writes when a grant of `blocks` has ended."""
     with outside_of_blocks():  # its exit restores both variables
         act_for_thread(current_task(), blocks)
@@ -225,10 +223,7 @@ class Entered(Protocol):
     """Task or thread that has made the entry."""
 
 
-E = TypeVar("E", bound=Entered)
-
-
-def find_entry_to_leave(entries: Sequence[E], holder: object, subject: str) -> E:
+def find_entry_to_leave[E: Entered](entries: Sequence[E], holder: object, subject: str) -> E:
     """Return the latest entry of `holder`, or else the only entry. Raises `RuntimeError`."""
     for entry in reversed(entries):
         if entry._holder is holder:

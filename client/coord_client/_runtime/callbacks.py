@@ -3,12 +3,8 @@
 import inspect
 import threading
 from collections.abc import Callable
-from typing import TypeVar
 
 from coord_client._runtime.logs import log
-
-A = TypeVar("A")
-R = TypeVar("R")
 
 
 class CallbackArgument:
@@ -17,7 +13,7 @@ class CallbackArgument:
     __slots__ = ()
 
 
-def call_application(function: Callable[[A], R], argument: A) -> R:
+def call_application[A, R](function: Callable[[A], R], argument: A) -> R:
     """Return `function(argument)`. An exception such as `SystemExit` or `CancelledError` becomes a `RuntimeError`.
 
     In the main thread, `KeyboardInterrupt` and `SystemExit` pass, because a signal handler may have raised them.
@@ -43,7 +39,7 @@ def call_application(function: Callable[[A], R], argument: A) -> R:
     return result
 
 
-def call_listener(listener: Callable[[A], object], event: A, path: str) -> None:
+def call_listener[A](listener: Callable[[A], object], event: A, path: str) -> None:
     """Call a function that has no caller to report to, and log its exception."""
     try:
         call_application(listener, event)

@@ -2,18 +2,16 @@
 
 from collections.abc import Awaitable, Callable, Iterable
 from itertools import chain, islice
-from typing import Final, TypeVar
+from typing import Final
 
 import anyio
 
 from coord_protocol.exception_groups import raising_first_error
 
-T = TypeVar("T")
-
 MAX_CONCURRENT: Final = 256  # calls; enough to fill large packets, without flooding a server
 
 
-async def for_each(items: Iterable[T], work: Callable[[T], Awaitable[None]]) -> None:
+async def for_each[T](items: Iterable[T], work: Callable[[T], Awaitable[None]]) -> None:
     """Call `work` for each item, up to `MAX_CONCURRENT` calls at a time, and wait until all calls have returned.
 
     The first error cancels the other calls. It is raised without an exception group around it.

@@ -15,12 +15,8 @@ import threading
 from collections.abc import Awaitable, Callable, Iterator
 from functools import cache
 from types import CodeType, FunctionType, ModuleType, SimpleNamespace
-from typing import TypeVar
 
 from coord_client._runtime.event_loop import running_trio
-
-A = TypeVar("A")
-R = TypeVar("R")
 
 
 def protect_from_ctrl_c() -> None:
@@ -29,7 +25,7 @@ def protect_from_ctrl_c() -> None:
         _protect_functions(trio)
 
 
-async def call_interruptibly(work: Callable[[A], Awaitable[R]], argument: A) -> R:
+async def call_interruptibly[A, R](work: Callable[[A], Awaitable[R]], argument: A) -> R:
     """Call a function of the application without the protection, so that Ctrl-C ends it even if it never awaits."""
     return await work(argument)
 

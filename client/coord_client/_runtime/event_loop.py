@@ -8,15 +8,13 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from types import ModuleType
-from typing import Final, Protocol, Self, TypeVar
+from typing import Final, Protocol, Self
 
 import anyio
 
 from coord_client._runtime import forks
 from coord_client._runtime.streams import Stream
 from coord_client._runtime.timeouts import RequireAnswer
-
-T = TypeVar("T")
 
 MIN_TRIO_VERSION: Final = (0, 32)
 """Oldest version of trio that anyio supports. On trio 0.28, anyio cannot cancel the block of a lost lock."""
@@ -143,7 +141,7 @@ def new_event() -> Event:
     return event_class()()
 
 
-class Mailbox(Stream[T]):
+class Mailbox[T](Stream[T]):
     """Queue of at most `size` items for one reader. After `close`, the iteration ends."""
 
     def __init__(self, size: int, require_answer: RequireAnswer | None = None) -> None:

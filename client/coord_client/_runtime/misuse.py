@@ -8,15 +8,10 @@ import warnings
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from types import TracebackType
-from typing import TYPE_CHECKING, Generic, NoReturn, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, NoReturn
 
 from coord_client._runtime.event_loop import OwnLoop
 from coord_client._runtime.forks import leave_inherited
-
-P = ParamSpec("P")
-T = TypeVar("T")
-T_co = TypeVar("T_co", covariant=True)
-C = TypeVar("C", bound=type)
 
 _factory_calls: dict[type, str] = {}
 """For each class that `made_by` has decorated, the call that creates its objects."""
@@ -33,7 +28,7 @@ def _refuse_plain_with(target: object, name: str) -> NoReturn:
     raise TypeError(f"{name} needs `async with`; for a plain `with`, use coord_client.sync")
 
 
-def async_only(kind: C) -> C:
+def async_only[C: type](kind: C) -> C:
     """Class decorator for an async context manager: a plain `with` raises a `TypeError` that names the remedy.
 
     Type checkers do not see the added methods, and so still report the mistake.
@@ -47,7 +42,7 @@ def async_only(kind: C) -> C:
     return kind
 
 
-def without_block(remedy: str) -> Callable[[C], C]:
+def without_block[C: type](remedy: str) -> Callable[[C], C]:
     """Class decorator for a class that looks like a context manager: `with` and `async with` raise a `TypeError`."""
 
     def refuse(self: object, *error: object) -> NoReturn:
@@ -61,7 +56,7 @@ def without_block(remedy: str) -> Callable[[C], C]:
     return decorate
 
 
-def made_by(call: str) -> Callable[[C], C]:
+def made_by[C: type](call: str) -> Callable[[C], C]:
     """Class decorator for a public class whose objects come from `call`. Its constructor takes only keywords.
 
     An application that calls the class passes its client by position, and gets a `TypeError` that names `call`.
@@ -93,12 +88,12 @@ def refuse_construction(kind: type) -> NoReturn:
     raise TypeError(f"the class `{kind.__name__}` is only for annotations; {remedy}")
 
 
-def checked_scope(name: str, manager: AbstractAsyncContextManager[T]) -> AbstractAsyncContextManager[T]:
+def checked_scope[T](name: str, manager: AbstractAsyncContextManager[T]) -> AbstractAsyncContextManager[T]:
     """Return a context manager that reports each use other than one `async with`. `name`: the public function."""
     return CheckedScope(manager, f"`{name}(…)`")
 
 
-def scope_function(function: Callable[P, AsyncIterator[T]]) -> Callable[P, AbstractAsyncContextManager[T]]:
+def scope_function[**P, T](function: Callable[P, AsyncIterator[T]]) -> Callable[P, AbstractAsyncContextManager[T]]:
     """Like `asynccontextmanager`, but the function returns a `checked_scope`. Use it for the public API."""
     make_manager = asynccontextmanager(function)
 
@@ -121,10 +116,10 @@ class EntryCheck:
             warnings.warn(self._message, RuntimeWarning, stacklevel=2)
 
 
-class CheckedScope(Generic[T_co]):
+class CheckedScope[T]:
     """A context manager that can be entered once, and that warns if it is never entered."""
 
-    def __init__(self, manager: AbstractAsyncContextManager[T_co], name: str) -> None:
+    def __init__(self, manager: AbstractAsyncContextManager[T], name: str) -> None:
         self._manager = manager
         self._name = name
         self._is_entered = False
@@ -134,7 +129,7 @@ class CheckedScope(Generic[T_co]):
     def __repr__(self) -> str:
         return f"<result of {self._name}, for a `with` statement>"
 
-    async def __aenter__(self) -> T_co:
+    async def __aenter__(self) -> T:
         if self._is_entered:
             raise RuntimeError(f"the result of {self._name} can be entered only once; call the function again")
         self._is_entered = True

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from typing import Final
 
 import anyio
 
@@ -18,8 +18,6 @@ from coord_protocol.errors import (
     ThrottledOp,
 )
 
-T = TypeVar("T")
-
 RETRY_PAUSE: Final = 0.5
 """Seconds before a failed request is repeated, so that a permanent failure does not use a full core."""
 
@@ -27,7 +25,7 @@ TEMPORARY: Final = (ConnectionLost, NotReadOnly, SessionExpired, SessionMoved, T
 """Errors after which the same request may succeed."""
 
 
-async def retry_forever(operation: Callable[[], Awaitable[T]]) -> T:
+async def retry_forever[T](operation: Callable[[], Awaitable[T]]) -> T:
     """Retry an idempotent operation after each temporary error, without a time limit."""
     while True:
         try:

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Generic, Self, TypeVar
+from typing import Self
 
 from coord_client._runtime.timeouts import RequireAnswer, within
 from coord_protocol.errors import WaitTimeout
 
-T = TypeVar("T")
 
-
-class Stream(Generic[T]):
+class Stream[T]:
     """Delivers items that arrive over time, such as changes or states, to one reader.
 
         async for item in stream:

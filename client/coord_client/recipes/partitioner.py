@@ -34,7 +34,7 @@ import re
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, ExitStack, suppress
 from functools import partial
-from typing import Any, Final, Generic, NamedTuple, NoReturn, TypeVar
+from typing import Any, Final, NamedTuple, NoReturn
 
 import anyio
 from anyio.abc import TaskGroup
@@ -61,15 +61,13 @@ from coord_protocol.errors import BadVersion, NodeExists, NoNode, RequestTooLarg
 from coord_protocol.locks import Mark
 from coord_protocol.paths import is_valid_path, join, validate_path
 
-Id = TypeVar("Id", int, str)
-
 _NAME_FORMAT: Final = EXCLUSIVE["kazoo"]._replace(recipe_mark=Mark.PARTITION)
 
 _match_list_name = re.compile(rf"([0-9a-f]{{32}}){READER.marker}([0-9]+)").fullmatch
 """A list's znode is a reader of a lock without writers, so it never waits. Its name begins with the worker's id."""
 
 
-class Partition(Held, Generic[Id]):
+class Partition[Id: (int, str)](Held):
     """A partition that this worker owns. Its token is higher than the token of every earlier owner of the partition."""
 
     def __init__(self, partition: Id, *arguments: Any, **options: Any) -> None:
@@ -79,7 +77,7 @@ class Partition(Held, Generic[Id]):
 
 
 @made_by("client.partitions(path, ids)")
-class Partitioner(Generic[Id]):
+class Partitioner[Id: (int, str)]:
     """One worker of a group that shares partitions. `Client.partitions` returns it."""
 
     def __init__(
@@ -278,7 +276,9 @@ class Partitioner(Generic[Id]):
             await self._client.transaction(Check(membership.path), write)
 
 
-async def _call_after_leftovers(work: Callable[[Partition[Id]], Awaitable[object]], owned: Partition[Id]) -> None:
+async def _call_after_leftovers[Id: (int, str)](
+    work: Callable[[Partition[Id]], Awaitable[object]], owned: Partition[Id]
+) -> None:
     """Call `work` once the leftovers of its previous call have ended. Unlike a leader, it keeps its grant meanwhile."""
     leftovers = owned._grant.leftovers
     if leftovers.are_running():
@@ -293,7 +293,7 @@ async def _call_after_leftovers(work: Callable[[Partition[Id]], Awaitable[object
         raise
 
 
-class _Share(Generic[Id]):
+class _Share[Id: (int, str)]:
     """The tasks of the partitions that are assigned to this worker."""
 
     def __init__(self, tasks: TaskGroup, own_partition: Callable[[Id], Awaitable[None]]) -> None:
@@ -386,7 +386,7 @@ def _is_partition(value: object) -> bool:
     return type(value) in (int, str) and "/" not in str(value) and is_valid_path(f"/owners/{value}")
 
 
-def _index_partitions(path: str, partitions: Iterable[Id]) -> dict[str, Id]:
+def _index_partitions[Id: (int, str)](path: str, partitions: Iterable[Id]) -> dict[str, Id]:
     """Return the partitions by the names of their locks, after validating them. 1 and "1" are the same partition."""
     if isinstance(partitions, str | bytes) or not isinstance(partitions, Iterable):
         raise wrong_type("ids", partitions, "numbers or names, such as range(64)")

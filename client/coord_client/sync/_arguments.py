@@ -2,6 +2,7 @@
 
 import inspect
 import re
+from annotationlib import Format
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
@@ -36,7 +37,8 @@ def find_iterable_parameters(function: Callable[..., Any]) -> list[Parameter]:
     """Return the parameters that take several values. Other arguments may be iterable too, like a pydantic model."""
     if not inspect.isfunction(function):
         return []
-    parameters = list(inspect.signature(function).parameters.values())[1:]
+    signature = inspect.signature(function, annotation_format=Format.STRING)
+    parameters = list(signature.parameters.values())[1:]
     return [
         Parameter(position, parameter.name)
         for position, parameter in enumerate(parameters)

@@ -1,15 +1,13 @@
 """The arguments and results of `Admin.history`."""
 
 from datetime import UTC, datetime, timedelta
-from typing import Final, Generic, NamedTuple, TypeAlias, TypeVar
+from typing import Final, NamedTuple
 
 from coord.admin.recognition import Recipe, RecipeKind
 from coord_protocol.extensions.history import Actor, DeletionReason
 from coord_protocol.records import ACL, EventType, Stat
 
-T = TypeVar("T")
-
-Moment: TypeAlias = int | datetime | timedelta
+Moment = int | datetime | timedelta
 """A point in the history: a zxid, a time, or a `timedelta` before now. A time without a time zone is local."""
 
 EPOCH: Final = datetime.fromtimestamp(0, UTC)
@@ -156,7 +154,7 @@ class Gap(NamedTuple):
     """Whether the cluster's time jumped at this point. A query by zxid can still read earlier changes."""
 
 
-class History(NamedTuple, Generic[T]):
+class History[T](NamedTuple):
     """The result of a history query: the items that were found, and whether any may be missing."""
 
     items: list[T]

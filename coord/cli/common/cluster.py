@@ -11,7 +11,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from ssl import SSLContext
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import anyio
 import anyio.to_thread
@@ -42,8 +42,6 @@ ELECTION_POLL: Final = 0.05  # seconds; one heartbeat
 STATUS_TIMEOUT: Final = 2.0  # seconds to connect to one server, again for an election, and again for its status
 DIAGNOSIS_TIMEOUT: Final = 1.0  # seconds to wait for a status that explains an error; it takes a few milliseconds
 WAIT_REPORT_INTERVAL: Final = 10.0  # seconds between checks of why a command waits; an election takes far less
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,7 +198,7 @@ class ClusterOptions:
         """Return a server's values of `mntr`. Raises `OSError` if it accepts no connection."""
         return await anyio.to_thread.run_sync(monitor, str(address), timeout, self.tls, abandon_on_cancel=True)
 
-    def read(self, work: Work[T], *, is_list: bool = False, path: str | None = None) -> T:
+    def read[T](self, work: Work[T], *, is_list: bool = False, path: str | None = None) -> T:
         """Call `work`, which only reads, with a client and return its result. Raises `Failure` instead of `CoordError`.
 
         `is_list`: the work reads a list of any length, so `list_timeout` applies instead of `timeout`.
@@ -211,7 +209,7 @@ class ClusterOptions:
             work = partial(self._run_reporting_trouble, work)
             return self._run_in_session(work, path=path)
 
-    def write(self, work: Work[T], *, is_list: bool = False) -> T:
+    def write[T](self, work: Work[T], *, is_list: bool = False) -> T:
         """Like `read`, but for work that writes.
 
         The history names the user as the author, and the message of a connection error says whether the work may have
@@ -219,7 +217,7 @@ class ClusterOptions:
         """
         return self.run(self._with_timeout(work, is_list=is_list), writes=True)
 
-    def run(self, work: Work[T], *, writes: bool = False, reports_waits: bool = False) -> T:
+    def run[T](self, work: Work[T], *, writes: bool = False, reports_waits: bool = False) -> T:
         """Like `read`, or with `writes` like `write`, but the work has no timeout. Finding a server still has one.
 
         `reports_waits`: the work itself tells the user what it waits for.
@@ -232,7 +230,7 @@ class ClusterOptions:
                 return self._run_in_session(work)
             return self._run_in_session(partial(run_with_unknown_outcome, work), author=_get_author_name())
 
-    def _with_timeout(self, work: Work[T], *, is_list: bool) -> Work[T]:
+    def _with_timeout[T](self, work: Work[T], *, is_list: bool) -> Work[T]:
         async def work_with_timeout(client: Client) -> T:
             with anyio.move_on_after(self.list_timeout if is_list else self.timeout):
                 return await work(client)
@@ -240,7 +238,7 @@ class ClusterOptions:
 
         return work_with_timeout
 
-    async def _run_reporting_trouble(self, work: Work[T], client: Client) -> T:
+    async def _run_reporting_trouble[T](self, work: Work[T], client: Client) -> T:
         async with self.reporting_trouble(client):
             return await work(client)
 
@@ -279,14 +277,14 @@ class ClusterOptions:
             return []
         return diagnosis.lines()
 
-    def _run_in_session(self, work: Work[T], *, path: str | None = None, author: str | None = None) -> T:
+    def _run_in_session[T](self, work: Work[T], *, path: str | None = None, author: str | None = None) -> T:
         """Run `work` in the session of `coord shell`, or else in a new session."""
         work = partial(run_with_suggestion, work)
         if self.session is not None:
             return self.session.run(work)
         return anyio.run(self._run_in_new_session, work, path, author, backend="trio")
 
-    async def _run_in_new_session(self, work: Work[T], path: str | None, author: str | None) -> T:
+    async def _run_in_new_session[T](self, work: Work[T], path: str | None, author: str | None) -> T:
         """Open a session, and run `work` in it.
 
         If `path` is given, the first attempt accepts any server. A second session is opened only if that server has no

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import wraps
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
 from click.core import ParameterSource
@@ -39,7 +39,6 @@ WHOLE_CLUSTER_COMMANDS: Final = frozenset(
 )
 """Commands that work on servers, or only with whole paths. They may be given servers without a profile's root."""
 
-T = TypeVar("T")
 
 _FILE: Final = click.Path(dir_okay=False, readable=False, path_type=Path)
 _OPTIONS: Final = (
@@ -121,7 +120,7 @@ def _format_option_name(name: str) -> str:
     return f"--{name.replace('_', '-')}"
 
 
-def connection_options(command: Callable[..., T]) -> Callable[..., T]:
+def connection_options[T](command: Callable[..., T]) -> Callable[..., T]:
     """Add --servers, --auth and the other `_OPTIONS`. The command gets a `ClusterOptions` as its first argument."""
 
     @wraps(command)
@@ -135,7 +134,7 @@ def connection_options(command: Callable[..., T]) -> Callable[..., T]:
     return with_cluster
 
 
-def cluster_options(command: Callable[..., T]) -> Callable[..., T]:
+def cluster_options[T](command: Callable[..., T]) -> Callable[..., T]:
     """Add the options of `connection_options` and --timeout to a command that uses `read`, `write` or `run`."""
 
     @connection_options

@@ -2,7 +2,7 @@
 
 import sys
 from collections.abc import Iterable
-from typing import IO, AnyStr, Final
+from typing import IO, Final
 
 import click
 
@@ -13,7 +13,7 @@ MAX_LINE_BYTES: Final = 1024 * 1024
 """Maximum length of a line of input. A server accepts no longer request by default."""
 
 
-def read_line(file: IO[AnyStr]) -> AnyStr:
+def read_line[Line: (str, bytes)](file: IO[Line]) -> Line:
     """Return the next line with its newline; empty at the end of the file. Raises `Failure` if it is too long."""
     line = file.readline(MAX_LINE_BYTES + 1)
     if len(line) > MAX_LINE_BYTES:

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Callable
 from difflib import get_close_matches
-from typing import TYPE_CHECKING, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Final, cast
 
 import click
 
@@ -14,7 +14,6 @@ from coord_protocol.printable import short_repr
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
-T = TypeVar("T")
 
 is_zxid: Final = re.compile(r"[0-9]+|0[xX][0-9a-fA-F]+").fullmatch
 _is_negative_number: Final = re.compile(r"-[0-9]+(\.[0-9]+)?").fullmatch
@@ -158,7 +157,7 @@ def parse_zxid(text: str) -> int:
     return zxid
 
 
-class Parsed(click.ParamType[T]):
+class Parsed[T](click.ParamType[T]):
     """A parameter type whose text is parsed by a function."""
 
     def __init__(

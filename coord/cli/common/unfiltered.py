@@ -2,19 +2,17 @@
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final
 
 from coord.admin.operators import as_operator
 from coord.cli.common.exit_codes import AS_SUPERUSER
 from coord_client import Client
 from coord_protocol.errors import NotOperator
 
-T = TypeVar("T")
-
 HIDDEN_BY_ACLS: Final = f"note: ACLs hide some paths or names; to see all, {AS_SUPERUSER}"
 
 
-async def read_unfiltered(
+async def read_unfiltered[T](
     client: Client, read: Callable[[Client], Awaitable[T]], is_filtered: Callable[[T], bool]
 ) -> T:
     """Return the result of `read`, repeating the read as an operator if ACLs have hidden a part of it.

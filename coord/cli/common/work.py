@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable
 from concurrent.futures import wait
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple
 
 from coord.admin.operators import as_operator
 from coord.cli.common.exit_codes import ExitCode, Failure
@@ -15,8 +15,7 @@ from coord_protocol.exception_groups import first_leaf
 if TYPE_CHECKING:
     from anyio.from_thread import BlockingPortal
 
-T = TypeVar("T")
-Work = Callable[[Client], Awaitable[T]]
+type Work[T] = Callable[[Client], Awaitable[T]]
 
 
 class SharedSession(NamedTuple):
@@ -25,7 +24,7 @@ class SharedSession(NamedTuple):
     portal: BlockingPortal
     client: Client
 
-    def run(self, work: Work[T]) -> T:
+    def run[T](self, work: Work[T]) -> T:
         """Run `work` in the session's event loop, and return its result."""
         task = self.portal.start_task_soon(work, self.client)
         try:
@@ -36,12 +35,12 @@ class SharedSession(NamedTuple):
             task.cancel()  # after Ctrl-C, the task would keep running in the shell's event loop
 
 
-def or_as_operator(work: Work[T]) -> Work[T]:
+def or_as_operator[T](work: Work[T]) -> Work[T]:
     """Return work that is repeated on the server's operator socket if an ACL forbids it."""
     return lambda client: as_operator(client, work)
 
 
-async def run_with_suggestion(work: Work[T], client: Client) -> T:
+async def run_with_suggestion[T](work: Work[T], client: Client) -> T:
     """Run `work`. If a znode is missing, the error names an existing znode with a similar path."""
     try:
         return await work(client)
@@ -52,7 +51,7 @@ async def run_with_suggestion(work: Work[T], client: Client) -> T:
         raise
 
 
-async def run_with_unknown_outcome(work: Work[T], client: Client) -> T:
+async def run_with_unknown_outcome[T](work: Work[T], client: Client) -> T:
     """Run `work`, and mark any error as not definite.
 
     An error describes only one request, and the work may already have sent others.

@@ -4,7 +4,7 @@ The requests are built here, because the client's API has no null data, `raiseSe
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from coord.admin.requests import commit_operations
 from coord.cli.export_import.changes import Difference
@@ -14,8 +14,6 @@ from coord_protocol.extensions.znodes import RaiseSequenceRequest
 from coord_protocol.multi import Operation
 from coord_protocol.requests import CreateMode, CreateRequest, CreateTTLRequest, DeleteRequest, OpCode, SetDataRequest
 from coord_protocol.timers import SetDueRequest
-
-T = TypeVar("T")
 
 OVERHEAD_BYTES: Final = 100
 """Upper bound for the bytes that an operation or its reply takes beside the operation's record."""
@@ -48,7 +46,7 @@ async def commit_writes(client: Client, batch: Sequence[Write]) -> None:
     await commit_operations(client, list_operations(batch), paths)
 
 
-def in_batches(client: Client, items: Iterable[T], measure: Callable[[T], int]) -> Iterator[list[T]]:
+def in_batches[T](client: Client, items: Iterable[T], measure: Callable[[T], int]) -> Iterator[list[T]]:
     """Group items into transactions of up to half the size that the server accepts. A larger item is sent alone."""
     max_batch_size = client.session.max_request_bytes // 2
     batch: list[T] = []

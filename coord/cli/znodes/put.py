@@ -5,7 +5,7 @@ import sys
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
-from typing import IO, Final, TypeVar
+from typing import IO, Final
 
 import click
 
@@ -26,8 +26,6 @@ from coord_client._operations.policies import read_crdt_type
 from coord_protocol.errors import NoNode, NotReadOnly
 from coord_protocol.paths import parent_of, validate_path
 from coord_protocol.requests import ANY_VERSION, MAX_ZNODE_TTL_MS
-
-T = TypeVar("T")
 
 MAX_TTL: Final = MAX_ZNODE_TTL_MS // 1000  # seconds
 
@@ -58,7 +56,7 @@ def _read_value(value: str | None, file: IO[bytes] | None) -> bytes | None:
     return None
 
 
-def _write(cluster: ClusterOptions, write: Work[T]) -> T:
+def _write[T](cluster: ClusterOptions, write: Work[T]) -> T:
     """Run `write` at any server, also one without a quorum, because writes to CRDT subtrees need none.
 
     If a read-only server refuses the write, run it again at a server that has a quorum.

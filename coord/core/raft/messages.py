@@ -26,7 +26,7 @@ a round in the same way. The snapshot itself is transferred outside Raft: the pe
 match_index that the peer has installed the snapshot.
 """
 
-from typing import Annotated, TypeAlias
+from typing import Annotated
 
 from msgspec import Meta
 
@@ -200,10 +200,10 @@ class SetIntegrity(WireStruct, frozen=True, tag=13):
     data ignores an INTACT that was meant for its earlier process."""
 
 
-Reply: TypeAlias = AppendReply | AppendRejected | PreVoteReply | VoteReply | ReadIndex
+Reply = AppendReply | AppendRejected | PreVoteReply | VoteReply | ReadIndex
 """Messages that count for a majority. A ReadIndex counts because it confirms the leader (`reads`)."""
 
-Message: TypeAlias = (
+Message = (
     AppendReply
     | Append
     | AppendRejected
@@ -220,5 +220,5 @@ Message: TypeAlias = (
     | SetIntegrity
 )
 
-Outgoing: TypeAlias = tuple[MemberId, Message]
+type Outgoing = tuple[MemberId, Message]
 """Receiver and message."""

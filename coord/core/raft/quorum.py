@@ -10,15 +10,14 @@ The shared member protects earlier decisions only if it has not lost its data. F
 
 from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from math import inf
-from typing import TypeVar
 
 from coord.core.raft.types import Integrity, MemberId
 
-Value = TypeVar("Value", bound=float)  # an Index, a Round or a time: values that never decrease
 
-
-def agreed(values: Iterable[Value]) -> Value:
+def agreed[Value: float](values: Iterable[Value]) -> Value:
     """Return the highest value that a majority has reached, given the value of each voter.
+
+    A value is an Index, a Round or a time, and never decreases.
 
     >>> agreed([7, 4, 9])
     7
@@ -62,7 +61,7 @@ def is_quorum(
     return all(voter in votes for voter in voters) and not is_majority(voters, lost)
 
 
-def agreed_if_intact(values: Sequence[Value], integrities: Sequence[Integrity]) -> Value | float:
+def agreed_if_intact[Value: float](values: Sequence[Value], integrities: Sequence[Integrity]) -> Value | float:
     """Return the highest value that a quorum has reached, given the value and the integrity of each voter; minus
     infinity if there is no quorum.
 

@@ -3,8 +3,6 @@
 The package's docstring describes the duties of the driver and their order.
 """
 
-from typing import TypeAlias
-
 import msgspec
 
 from coord.core.raft.membership import Configuration
@@ -135,7 +133,7 @@ class MembersChanged(msgspec.Struct, frozen=True, gc=False):
     configuration: Configuration
 
 
-RaftEvent: TypeAlias = (
+RaftEvent = (
     BecameLeader
     | BecameFollower
     | ElectionStarted

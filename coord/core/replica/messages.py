@@ -3,7 +3,7 @@
 Their tags begin at 64, which leaves room for more messages of Raft. `coord.server.peers.codec` encodes and checks them.
 """
 
-from typing import Annotated, Final, TypeAlias, get_args
+from typing import Annotated, Final, get_args
 
 from msgspec import Meta
 
@@ -23,10 +23,10 @@ MAX_COPIED_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 16 << 20
 MAX_DELTAS = 1 << 20
 """Maximum number of deltas in each list of `Deltas`. Each process that has ended leaves only a few unmerged deltas."""
 
-_Digest: TypeAlias = Annotated[bytes, Meta(min_length=16, max_length=16)]
-_Member: TypeAlias = Annotated[MemberId, Meta(ge=0, le=MAX_MEMBER_ID)]
-_Writer: TypeAlias = Annotated[str, Meta(max_length=64)]  # `DeltaId.writer` has at most 27 characters
-_Positions: TypeAlias = Annotated[list[tuple[DeltaId, Number]], Meta(max_length=MAX_DELTAS)]
+_Digest = Annotated[bytes, Meta(min_length=16, max_length=16)]
+_Member = Annotated[MemberId, Meta(ge=0, le=MAX_MEMBER_ID)]
+_Writer = Annotated[str, Meta(max_length=64)]  # `DeltaId.writer` has at most 27 characters
+_Positions = Annotated[list[tuple[DeltaId, Number]], Meta(max_length=MAX_DELTAS)]
 
 
 class Forward(WireStruct, frozen=True, tag=64):

@@ -23,6 +23,7 @@ from coord.docs._extensions.signatures import (
     Signature,
     decorators_of,
     format_type,
+    format_type_parameters,
     format_value,
     format_variable,
     read_signatures,
@@ -56,6 +57,9 @@ class Entry:
 
     value: str = ""
     """Value of a constant, or default of a field."""
+
+    type_parameters: str = ""
+    """The type parameters of a generic class, in brackets."""
 
     bases: tuple[str, ...] = ()
     members: tuple[Entry, ...] = ()
@@ -103,7 +107,8 @@ def _read_class_entry(name: str, kind: type) -> Entry:
     else:
         fields = [member for member in members if member.kind == "attribute"]
         signatures = (Signature(tuple(format_variable(field.name, field.annotation, field.value) for field in fields)),)
-    return Entry("class", name, doc, signatures, bases=_name_bases(kind), members=members)
+    parameters = format_type_parameters(find_class(kind))
+    return Entry("class", name, doc, signatures, type_parameters=parameters, bases=_name_bases(kind), members=members)
 
 
 def _is_exported(kind: type) -> bool:

@@ -82,6 +82,7 @@ def format_entry(entry: Entry) -> str:
         return f".. py:module:: {entry.name}\n\n{as_rst(entry.doc)}"
 
     module, _, name = entry.name.rpartition(".")
+    name += entry.type_parameters
     lines = [signature.format(name) for signature in entry.signatures] or [name]
     if any(signature.is_async for signature in entry.signatures):
         lines.append(":async:")

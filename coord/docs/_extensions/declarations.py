@@ -28,7 +28,7 @@ class Declaration:
     """Type of a variable. An attribute that stores an argument of the constructor has the argument's type."""
 
     value: ast.expr | None = None
-    """Value of a variable; None if only the constructor assigns it."""
+    """Value of a variable or a type alias; None if only the constructor assigns it."""
 
 
 @cache
@@ -83,7 +83,7 @@ def _read_block(block: list[ast.stmt]) -> dict[str, Declaration]:
                     _read_constructor(statement, declarations)
             case ast.AnnAssign(ast.Name(name), annotation, value):
                 declarations[name] = Declaration(doc, annotation=annotation, value=value)
-            case ast.Assign([ast.Name(name)], value):
+            case ast.Assign([ast.Name(name)], value) | ast.TypeAlias(ast.Name(name), value=value):
                 declarations[name] = Declaration(doc, value=value)
     return declarations
 

@@ -31,6 +31,9 @@ class Signature(NamedTuple):
     result: str = ""
     is_async: bool = False
 
+    type_parameters: str = ""
+    """The type parameters of a generic function, in brackets."""
+
     @property
     def names(self) -> list[str]:
         """Names of the parameters."""
@@ -39,7 +42,8 @@ class Signature(NamedTuple):
 
     def format(self, name: str) -> str:
         """Return the signature on one line, after `name`."""
-        return f"{name}({', '.join(self.parameters)})" + (f" -> {self.result}" if self.result else "")
+        result = f" -> {self.result}" if self.result else ""
+        return f"{name}{self.type_parameters}({', '.join(self.parameters)}){result}"
 
 
 def decorators_of(function: Function) -> list[str]:
@@ -66,14 +70,21 @@ def _read_signature(function: Function, real_defaults: dict[str, ast.expr], modu
     """Return one signature. An overload writes its defaults as `...`, so the implementation supplies them."""
     defaults = {name: real_defaults.get(name, default) for name, default in _read_defaults(function.args).items()}
     parameters = tuple(_format_parameters(function.args, defaults, module))
+    type_parameters = format_type_parameters(function)
     result = format_type(function.returns, module)
     for decorator in decorators_of(function):
         if decorator in SCOPE_DECORATORS:
             generator = ast.parse(result, mode="eval").body
             assert isinstance(generator, ast.Subscript)
             yielded = generator.slice.elts[0] if isinstance(generator.slice, ast.Tuple) else generator.slice
-            return Signature(parameters, f"{SCOPE_DECORATORS[decorator]}[{ast.unparse(yielded)}]")
-    return Signature(parameters, result, isinstance(function, ast.AsyncFunctionDef))
+            scope = f"{SCOPE_DECORATORS[decorator]}[{ast.unparse(yielded)}]"
+            return Signature(parameters, scope, type_parameters=type_parameters)
+    return Signature(parameters, result, isinstance(function, ast.AsyncFunctionDef), type_parameters)
+
+
+def format_type_parameters(definition: Function | ast.ClassDef) -> str:
+    """Return the type parameters of a function or a class, in brackets; "" if it has none."""
+    return f"[{', '.join(map(ast.unparse, definition.type_params))}]" if definition.type_params else ""
 
 
 def _format_parameters(arguments: ast.arguments, defaults: dict[str, ast.expr], module: str) -> Iterator[str]:

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from time import perf_counter
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from coord.core.durations import Durations
 from coord.core.frontend.visibility import Viewer
@@ -23,10 +23,6 @@ from coord.core.state.znodes.watches import WatchCount
 from coord.core.status import DurationStatistics, Part, RequestCounts, ServerStatus
 from coord.server.monitoring.subtrees import SubtreeStatistics
 from coord.version import __version__
-
-T = TypeVar("T")
-K = TypeVar("K")
-V = TypeVar("V")
 
 ZOOKEEPER_VERSION = f"3.9.5-coord-{__version__}, built on 1970-01-01 00:00 UTC"
 """Version that the server reports to clients. kazoo requires numbers and dots at the beginning, and tools split the
@@ -46,7 +42,7 @@ MAX_CACHE_SECONDS = 10.0
 """Limit for that time. Otherwise a pause of the process for one minute could freeze an answer for 20 minutes."""
 
 
-def take_first(items: Iterable[T], length: Callable[[T], int] = lambda item: 0) -> tuple[list[T], bool]:
+def take_first[T](items: Iterable[T], length: Callable[[T], int] = lambda item: 0) -> tuple[list[T], bool]:
     """Return the first `MAX_LISTED` items, with a total `length` of at most `MAX_LISTED_CHARACTERS`, and whether there
     are more.
 
@@ -81,7 +77,7 @@ class AnswerCache:
     def __init__(self) -> None:
         self._answers: dict[str, tuple[Any, float]] = {}
 
-    def get(self, name: str, make: Callable[[], T]) -> T:
+    def get[T](self, name: str, make: Callable[[], T]) -> T:
         """Return the cached answer with this name, or else the result of `make`, which is then cached."""
         answers = self._answers
         begin = perf_counter()
@@ -335,7 +331,7 @@ class StatisticsSource(Protocol):
         ...
 
 
-def group(pairs: Iterable[tuple[K, V]]) -> dict[K, list[V]]:
+def group[K, V](pairs: Iterable[tuple[K, V]]) -> dict[K, list[V]]:
     """Group values by key, in order.
 
     >>> group([(1, "/a"), (1, "/b"), (2, "/a")])

@@ -1,17 +1,14 @@
 """A set of file descriptors that are waited for together."""
 
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from coord.platform.poll import READ, WRITE, HasFileno, open_poller, wait_until_ready
 
-T = TypeVar("T")
-T_contra = TypeVar("T_contra", contravariant=True)
 
-
-class PollSource(Protocol[T_contra]):
+class PollSource[T](Protocol):
     """The object that a `Poll` calls when a descriptor is ready."""
 
-    def on_readable(self, batch: T_contra) -> int:
+    def on_readable(self, batch: T) -> int:
         """Read the available input into `batch`. Return the cost of this work for the turn, in bytes."""
         ...
 
@@ -20,7 +17,7 @@ class PollSource(Protocol[T_contra]):
         ...
 
 
-class Poll(Generic[T]):
+class Poll[T]:
     """A set of descriptors with their sources. Its `poller` may be part of another set.
 
     The `selectors` module is not used because it creates an object for each event, which is too slow with hundreds of

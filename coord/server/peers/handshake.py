@@ -50,7 +50,7 @@ from collections.abc import Callable, Generator
 from dataclasses import dataclass
 from enum import Enum
 from struct import Struct
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from coord.core.raft.membership import NO_MEMBERS, Membership
 from coord.core.raft.types import BEFORE_FIRST, Index, MemberId
@@ -80,7 +80,7 @@ there."""
 DIALS_NO_MEMBER = "dials no member"
 """Words in each link problem of a server that may be a clone."""
 
-Steps: TypeAlias = Generator[int, bytes, "LinkHello"]
+type Steps = Generator[int, bytes, LinkHello]
 
 
 class LinkRefused(Exception):

@@ -2,13 +2,11 @@
 
 import socket
 from collections.abc import Generator, Sequence
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import trio
 
 from coord.platform.sockets import detect_dead_peer, send_without_delay, unmapped
-
-T = TypeVar("T")
 
 # Keep-alive probes detect a peer that has vanished (power or cable failure), even if nothing is sent to it. The user
 # timeout limits the wait for acknowledgements: with TCP's default, a connection can stay stuck for almost a minute
@@ -36,7 +34,7 @@ async def receive_exactly(stream: HandshakeStream, size: int) -> bytes:
     return bytes(data)
 
 
-async def run_steps(steps: Generator[int, bytes, T], stream: HandshakeStream) -> T:
+async def run_steps[T](steps: Generator[int, bytes, T], stream: HandshakeStream) -> T:
     """Run one side of the handshake with data from the stream, and return its result. Raises the exceptions of the
     handshake, and `ConnectionError` at the end of the stream."""
     needed = next(steps)

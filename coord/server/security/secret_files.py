@@ -10,7 +10,6 @@ import logging
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Generic, TypeVar
 
 import trio
 
@@ -20,10 +19,8 @@ from coord_protocol.renewable import Renewable
 
 log = logging.getLogger("coord.server")
 
-T = TypeVar("T")
 
-
-class SecretFiles(Generic[T]):
+class SecretFiles[T]:
     """A server's `Renewable` secret, together with the validity of its certificates."""
 
     def __init__(

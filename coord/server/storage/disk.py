@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from queue import Empty, SimpleQueue
 from threading import Lock, Thread
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from coord.core.durations import Durations
 from coord.core.raft.ready import Persist
@@ -30,8 +30,6 @@ from coord.core.replica.disk_requests import (
 from coord.core.replica.inputs import DiskSpaceChanged, Persisted
 from coord.server.storage.hash_chain import LogSummary
 from coord.server.storage.store import Store
-
-T = TypeVar("T")
 
 ROOM_CHECK_INTERVAL = 1.0  # seconds; another program can fill the disk while the log hardly grows
 
@@ -156,7 +154,7 @@ class Disk:
             self._reported_segment = store.segment_number
             self._post(DiskSpaceChanged(self._had_room))
 
-    def _call_or_fail(self, function: Callable[[T], None], argument: T) -> None:
+    def _call_or_fail[T](self, function: Callable[[T], None], argument: T) -> None:
         """Call a function. If it raises, report the error with `fail`, which ends the server."""
         try:
             function(argument)

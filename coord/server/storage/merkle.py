@@ -129,7 +129,7 @@ class MerkleTree:
         """Return the hash of a node, computed from its leaves."""
         hashes = list(map(self._leaf_hash, range(first, end)))
         while len(hashes) > 1:
-            hashes = list(map(node_hash, hashes[::2], hashes[1::2]))
+            hashes = list(map(node_hash, hashes[::2], hashes[1::2], strict=False))
         return hashes[0]
 
 

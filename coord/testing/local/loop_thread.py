@@ -4,15 +4,11 @@ from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
 from contextlib import suppress
 from threading import Thread
-from typing import Generic, TypeVar
 
 import trio
 
-T = TypeVar("T")
-R = TypeVar("R")
 
-
-class LoopThread(Generic[T]):
+class LoopThread[T]:
     """A thread that runs `main` on trio.
 
     `main` receives this object, sets up a server or cluster, and then passes it to `offer`. Other threads get it from
@@ -41,7 +37,7 @@ class LoopThread(Generic[T]):
         self.started.set_result(result)
         await trio.sleep_forever()
 
-    def run(self, function: Callable[..., Awaitable[R]], *arguments: object) -> R:
+    def run[R](self, function: Callable[..., Awaitable[R]], *arguments: object) -> R:
         """Run an async function in the event loop, and return its result or raise its exception. Call this from another
         thread."""
         done: Future[R] = Future()
@@ -58,7 +54,7 @@ class LoopThread(Generic[T]):
         self._loop.result().run_sync_soon(trio.lowlevel.spawn_system_task, work)
         return done.result()
 
-    def run_sync(self, function: Callable[..., R], *arguments: object) -> R:
+    def run_sync[R](self, function: Callable[..., R], *arguments: object) -> R:
         """Like `run`, for a synchronous function."""
 
         async def call() -> R:

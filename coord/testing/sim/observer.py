@@ -5,7 +5,7 @@ error, which ends the simulation.
 """
 
 from collections.abc import Callable, Sequence
-from typing import Protocol, TypeAlias
+from typing import Protocol
 
 from coord.core.assembly import ServerParts
 from coord.core.frontend.inputs import ConnectionId, Replies
@@ -16,7 +16,7 @@ from coord.core.replica.messages import PeerMessage
 from coord.server.storage.store import Store
 from coord.testing.sim.timing.clock import RandomStopwatch
 
-Messages: TypeAlias = Sequence[tuple[MemberId, Sequence[PeerMessage]]]
+type Messages = Sequence[tuple[MemberId, Sequence[PeerMessage]]]
 """Messages of one turn for other members, grouped by frame."""
 
 
@@ -60,5 +60,5 @@ class ProcessObserver(Protocol):
         """The snapshot thread has completed an item of work that has an answer."""
 
 
-Observe: TypeAlias = Callable[[MemberId, Store], ProcessObserver]
+type Observe = Callable[[MemberId, Store], ProcessObserver]
 """Returns the observer for a new process of a member, which has just recovered this store from its disk."""

@@ -9,7 +9,7 @@ from datetime import datetime, timedelta
 from itertools import permutations, product
 from math import inf
 from random import Random
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import trio
 
@@ -26,7 +26,7 @@ from coord_client import Client
 from coord_protocol.arguments import require_seconds, require_type
 from coord_protocol.printable import printable_time
 
-Target: TypeAlias = int | str | Client
+Target = int | str | Client
 """A server by its number, or a client by its name or its object."""
 
 MAX_SERVERS: Final = 9

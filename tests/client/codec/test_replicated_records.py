@@ -105,6 +105,11 @@ class Branch:
     branches: list[Branch]
 
 
+@dataclass
+class QuotedBranch:
+    branches: "list[QuotedBranch]"  # noqa: UP037 (as in a module with `from __future__ import annotations`)
+
+
 NOON = datetime(2026, 5, 1, 12, tzinfo=UTC)
 TICKET = {"soldAt": "2026-05-01T12:00:00Z", "price": 10}
 
@@ -120,6 +125,7 @@ TICKET = {"soldAt": "2026-05-01T12:00:00Z", "price": 10}
         (tuple[frozenset[int], tuple[int, ...], list[Any]], (frozenset({1}), (2, 3), [[]]), [[1], [2, 3], [[]]]),
         (Seat, Seat(3, {"ann"}), {"row": 3, "guests": ["ann"]}),
         (Branch, Branch([Branch([])]), {"branches": [{"branches": []}]}),
+        (QuotedBranch, QuotedBranch([QuotedBranch([])]), {"branches": [{"branches": []}]}),
         (Ticket, Ticket(soldAt=NOON), TICKET),
         (Order, Order(None, [Ticket(soldAt=NOON)], "paid"), {"seat": None, "tickets": [TICKET], "state": "paid"}),
     ],
@@ -326,19 +332,25 @@ def test_sequence_field_accepts_a_list_and_a_tuple(tags: Sequence[str]) -> None:
     assert after_update(Tagged, {"old": stored}, store_and_copy) == dict.fromkeys(["old", "new", "copy"], stored)
 
 
+@dataclass
+class Page[T]:
+    entries: list[T] = field(default_factory=list)
+
+
 T = TypeVar("T")
 
 
 @dataclass
-class Page(Generic[T]):
+class TypeVarPage(Generic[T]):  # noqa: UP046 (applications use both forms)
     entries: list[T] = field(default_factory=list)
 
 
+@pytest.mark.parametrize("page", [Page, TypeVarPage])
 @pytest.mark.parametrize("stored", ["text", ["text"]])
-def test_generic_dataclass_is_read_only_from_an_object(stored: object) -> None:
-    assert after_update(Page[int], {}, lambda draft: draft.update(key=Page([1]))) == {"key": {"entries": [1]}}
+def test_generic_dataclass_is_read_only_from_an_object(page: Any, stored: object) -> None:
+    assert after_update(page[int], {}, lambda draft: draft.update(key=page([1]))) == {"key": {"entries": [1]}}
     with pytest.raises(InvalidRecord, match="not a JSON object"):
-        after_update(Page[int], {"key": stored}, lambda draft: draft["key"])
+        after_update(page[int], {"key": stored}, lambda draft: draft["key"])
 
 
 def test_change_that_the_json_does_not_show_is_refused() -> None:

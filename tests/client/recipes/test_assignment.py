@@ -55,7 +55,9 @@ def test_equal_lists_give_even_shares_and_move_the_fewest_partitions(count: int,
         sizes = sorted(map(len, new.values()), reverse=True)
         assert sum(sizes) == count
         assert sizes[0] - sizes[-1] <= 1
-        max_kept = sum(map(min, sizes, sorted((len(old.get(each, ())) for each in workers), reverse=True)))
+        max_kept = sum(
+            map(min, sizes, sorted((len(old.get(each, ())) for each in workers), reverse=True), strict=False)
+        )
         assert sum(len(set(new[each]) & set(old.get(each, ()))) for each in workers) == max_kept
         old = new
 

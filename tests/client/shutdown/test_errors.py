@@ -287,7 +287,7 @@ async def catch_by_an_alias_of_suppress(fail: Fail) -> None:
 
 
 async def catch_around_a_task_group(fail: Fail) -> None:
-    try:
+    try:  # noqa: SIM105 (the test is about `except*`)
         await hang_in_a_task(fail)
     except* Failed:
         pass

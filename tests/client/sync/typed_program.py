@@ -1,10 +1,12 @@
 """A program that is never run. `test_sync_stubs.py` lets mypy check the types that the client gives its users."""
 
+import ssl
 from contextlib import AbstractContextManager
 from typing import assert_type
 
 import coord_client
 import coord_client.sync
+from coord_client.renewal import Renewable
 from coord_client.sync import ChangeStream, Client, Contender, Held, Lock, Set, Stat, Stream, Watch, Znode
 
 
@@ -31,3 +33,14 @@ async def use_replicated_state(client: coord_client.Client) -> None:
     async with client.replicated("/a", float) as records:
         assert_type(await records.update(lambda draft: len(draft)), int)  # noqa: PLW0108
         assert_type(records["a"], float)
+
+
+def use_covariance(
+    job: coord_client.PeriodicJob[coord_client.Run],
+    job_in_threads: coord_client.sync.PeriodicJob[coord_client.sync.Run],
+    passwords: Renewable[list[tuple[str, str]]],
+    context: Renewable[ssl.SSLContext],
+) -> None:
+    _job: coord_client.PeriodicJob[coord_client.Run | None] = job
+    _job_in_threads: coord_client.sync.PeriodicJob[coord_client.sync.Run | None] = job_in_threads
+    coord_client.sync.connect(auth=passwords, tls=context)

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from http.client import HTTPException
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import psutil
 
@@ -22,7 +22,6 @@ WAIT_TIMEOUT: Final = 180.0  # seconds; several JVMs start on a busy machine
 HTTP_TIMEOUT: Final = 20.0  # seconds; a slow answer on a busy machine must not count as an outage
 POLL_PAUSE: Final = 0.25
 
-T = TypeVar("T")
 log: Final = logging.getLogger("tests.apps")
 _opener: Final = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
@@ -94,7 +93,7 @@ class Host:
             self._process.wait()
 
 
-def expect(what: str, condition: Callable[[], T | None]) -> T:
+def expect[T](what: str, condition: Callable[[], T | None]) -> T:
     """Wait for a step of an application, and log its duration. Return the first true value of `condition`."""
     begin = time.monotonic()
     value = wait_until(condition, what, timeout=WAIT_TIMEOUT, pause=POLL_PAUSE)

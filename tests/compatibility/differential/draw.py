@@ -7,7 +7,7 @@ znode that exists, or existed. Some requests of every kind are invalid on purpos
 from collections.abc import Callable, Mapping
 from random import Random
 from struct import pack
-from typing import Final, TypeVar
+from typing import Final
 
 from coord_protocol.frames import MAX_FRAME_BYTES
 from coord_protocol.jute import Record
@@ -73,7 +73,6 @@ _FLOWING: Final = frozenset(
 """Opcodes that ZooKeeper also serves in order when they are pipelined (see `known.AVOIDED`)."""
 
 Kind = tuple[OpCode, Body]
-T = TypeVar("T")
 
 
 def draw(seed: int, length: int) -> list[Step]:
@@ -328,5 +327,5 @@ class Drawer:
     def _flag(self) -> bool:
         return self._random.random() < 0.5
 
-    def _odd(self, usual: T, odd: tuple[T, ...], probability: float = 0.05) -> T:
+    def _odd[T](self, usual: T, odd: tuple[T, ...], probability: float = 0.05) -> T:
         return self._random.choice(odd) if self._random.random() < probability else usual

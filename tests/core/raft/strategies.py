@@ -1,6 +1,6 @@
 """Hypothesis strategies for Raft's messages."""
 
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from hypothesis import strategies as st
@@ -21,8 +21,6 @@ from coord.core.raft.messages import (
     VoteReply,
 )
 from coord.core.raft.types import MAX_NUMBER, Index, Round
-
-Kind = TypeVar("Kind", bound=msgspec.Struct)
 
 NUMBERS = st.integers(0, 9) | st.integers(0, MAX_NUMBER)
 TERMS = st.integers(1, 9) | st.integers(1, MAX_NUMBER)
@@ -59,7 +57,7 @@ def appends(draw: st.DrawFn) -> Append:
 
 
 @st.composite
-def with_place(draw: st.DrawFn, kind: type[Kind], *more: st.SearchStrategy[Any]) -> Kind:
+def with_place[Kind: msgspec.Struct](draw: st.DrawFn, kind: type[Kind], *more: st.SearchStrategy[Any]) -> Kind:
     """Draw a message (term, last_index, last_term, …) whose sender has only entries of earlier terms."""
     term = draw(LATER_TERMS)
     return kind(term, *draw(places(term - 1)), *[draw(one) for one in more])

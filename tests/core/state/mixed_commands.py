@@ -5,7 +5,7 @@
 
 from collections.abc import Callable, Sequence
 from random import Random
-from typing import Final, TypeVar
+from typing import Final
 
 from coord.core.state.log import command_bodies as bodies
 from coord.core.state.log.feature_levels import LATEST_FEATURE_LEVEL
@@ -23,8 +23,6 @@ from coord_protocol.records import INHERITED_ACL, Permission
 from coord_protocol.requests import CreateMode
 from tests.core.state import make
 from tests.core.state.world import ANYONE, SEQUENTIAL, AclList, adding, creating, delaying, deleting, ensuring, settling
-
-T = TypeVar("T")
 
 OPERATOR: Final = 1
 """Id and epoch of the session that `SETUP` creates."""
@@ -180,5 +178,5 @@ class MixedCommands:
     def _session(self) -> Lease:
         return self._pick(list(self._machine.leases.after(0, "session")))
 
-    def _pick(self, choices: Sequence[T]) -> T:
+    def _pick[T](self, choices: Sequence[T]) -> T:
         return self._random.choice(choices)

@@ -7,7 +7,7 @@ commands, 500 created something, and six multis with more than one operation suc
 
 from collections.abc import Sequence
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 from coord.core.state.log import command_bodies as bodies
 from coord_protocol.paths import parent_of
@@ -26,7 +26,6 @@ from tests.core.state.world import (
 )
 
 Command = tuple[Any, ...]
-T = TypeVar("T")
 
 BAD_PATHS = ["/", "/zookeeper/quota", "/a/", "//a", "a", "/a/..", "/a/\0", "/none/a", "/none"]
 USUAL_MODES = [PERSISTENT] * 3 + [EPHEMERAL] * 2 + [SEQUENTIAL, EPHEMERAL_SEQUENTIAL, CONTAINER, TTL, SEQUENTIAL_TTL]
@@ -203,7 +202,7 @@ class RandomCommands:
     def _is_usual(self) -> bool:
         return self._random.randrange(20) > 0
 
-    def _pick(self, choices: Sequence[T]) -> T:
+    def _pick[T](self, choices: Sequence[T]) -> T:
         return self._random.choice(choices)
 
 

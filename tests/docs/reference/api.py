@@ -91,7 +91,7 @@ def format_class(entry: Entry, name: str, width: int) -> str:
     body += [format_entry(member, member.name, width) for member in members if member.kind != "attribute"]
 
     bases = f"({', '.join(entry.bases)})" if entry.bases else ""
-    return f"class {name}{bases}:\n" + textwrap.indent("\n\n".join(filter(None, body)), INDENT)
+    return f"class {name}{entry.type_parameters}{bases}:\n" + textwrap.indent("\n\n".join(filter(None, body)), INDENT)
 
 
 def format_function(name: str, receiver: tuple[str, ...], signature: Signature, width: int) -> str:

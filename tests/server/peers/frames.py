@@ -1,6 +1,6 @@
 """Frames between members for tests, and an example of each message."""
 
-from typing import Any, TypeVar
+from typing import Any
 from zlib import crc32
 
 from coord.core.raft.membership import Configuration, encode_configuration
@@ -8,8 +8,6 @@ from coord.core.raft.types import MemberId
 from coord.core.replica.messages import PeerMessage
 from coord.server.peers.codec import decode_frame, encode_frame
 from coord_protocol.frames import LENGTH
-
-Sent = TypeVar("Sent", bound=PeerMessage)
 
 _CONFIGURATION = encode_configuration(Configuration((MemberId(1), MemberId(2))))
 _DELTA_ID = [1, 77, 2]
@@ -86,7 +84,7 @@ def checked(content: bytes) -> bytes:
     return content + crc32(content).to_bytes(4, "little")
 
 
-def transmitted(message: Sent) -> Sent:
+def transmitted[Sent: PeerMessage](message: Sent) -> Sent:
     """Return a message as another member decodes it. Raises `MalformedMessage`."""
     (decoded,) = decode_frame(encode_frame([message])[LENGTH.size :])
     assert isinstance(decoded, type(message))

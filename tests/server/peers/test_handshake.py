@@ -3,7 +3,6 @@
 import struct
 from collections.abc import Generator, Mapping
 from dataclasses import replace
-from typing import TypeVar
 
 import pytest
 from hypothesis import given
@@ -42,8 +41,6 @@ from tests.server.peers.handshakes import (
 
 HEAD_BYTES = 6
 
-T = TypeVar("T")
-
 
 def seated(*directories: tuple[MemberId, int]) -> Configuration:
     """Return the configuration of the initial members, with the directories of some of them."""
@@ -70,7 +67,7 @@ def longer(said: LinkHello, more: bytes) -> bytes:
     return struct.pack(">4sH", magic, length + len(more)) + encoded[HEAD_BYTES:] + more
 
 
-def follow(steps: Generator[int, bytes, T], stream: bytes) -> tuple[T, bytes]:
+def follow[T](steps: Generator[int, bytes, T], stream: bytes) -> tuple[T, bytes]:
     """Run one side of the handshake with `stream` as input. Return the other side's hello, and the rest of the
     stream."""
     needed = next(steps)

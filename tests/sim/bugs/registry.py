@@ -1,14 +1,14 @@
 """Registry of bugs. Each bug has a patch for the real classes, a scenario, and the rule that must report it."""
 
 from collections.abc import Callable
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import pytest
 
 from tests.sim.run import RunResult
 from tests.sim.scenarios import Scenario
 
-Patch: TypeAlias = Callable[[pytest.MonkeyPatch], None]
+type Patch = Callable[[pytest.MonkeyPatch], None]
 
 
 class Stop(NamedTuple):

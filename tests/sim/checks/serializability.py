@@ -14,7 +14,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import groupby, permutations
 from operator import attrgetter
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from coord.testing.sim.violation import Violation
 from coord_protocol.paths import parent_of
@@ -40,7 +40,7 @@ FORWARD: Final = "a replica never goes back"
 OWN: Final = "a replica shows its own updates"
 SYNCED: Final = "a replica shows all earlier updates after a sync"
 
-State: TypeAlias = Mapping[str, str]
+type State = Mapping[str, str]
 """The stamp of each record, by its key."""
 
 

@@ -16,7 +16,7 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from coord.testing.sim.violation import Violation
 from coord_protocol.errors import Code
@@ -43,7 +43,7 @@ from coord_protocol.requests import (
 )
 from tests.sim.workloads.session import SimulatedRequest
 
-Create: TypeAlias = CreateRequest | CreateTTLRequest
+type Create = CreateRequest | CreateTTLRequest
 CREATES = (CreateRequest, CreateTTLRequest)
 
 WRITES: dict[int, type[Record]] = {

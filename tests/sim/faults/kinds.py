@@ -6,7 +6,6 @@ is injected.
 """
 
 from dataclasses import dataclass
-from typing import TypeAlias
 
 from coord.core.state.log.feature_levels import LATEST_FEATURE_LEVEL
 from tests.sim.faults.moves import Move
@@ -287,9 +286,9 @@ class PauseClient:
     lasts: float
 
 
-LinkFault: TypeAlias = Isolate | Split | CutFollowers | BreakLink | FlipByte | FalseAlarm
+LinkFault = Isolate | Split | CutFollowers | BreakLink | FlipByte | FalseAlarm
 
-Fault: TypeAlias = (
+Fault = (
     Kill | KillAll | Retire | Freeze | SlowDisk | FailSync | FillDisk | LoseWrites | DamageSnapshot | Upgrade |
     ChangeRate | SetWall | CutClient | BreakClient | PauseClient | CrashAfterHeal | CrashAfterPolicy | RollBack |
     LinkFault | Move

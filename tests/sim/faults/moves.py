@@ -6,7 +6,6 @@ The operator does not check whether a removal leaves a quorum, because the leade
 """
 
 from dataclasses import dataclass
-from typing import TypeAlias
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,7 +122,7 @@ class Outage:
     lasts: float
 
 
-Order: TypeAlias = Add | Mistype | SwapPart | Remove | Replace | ReplaceAll | Return
+Order = Add | Mistype | SwapPart | Remove | Replace | ReplaceAll | Return
 """Moves that the simulated operator executes."""
 
-Move: TypeAlias = Order | Outage | Wipe | PutBack | Clone | DamageLog
+Move = Order | Outage | Wipe | PutBack | Clone | DamageLog

@@ -21,11 +21,11 @@ from inspect import get_annotations
 from pkgutil import walk_packages
 from random import Random
 from types import ModuleType
-from typing import Final, TypeAlias, get_args
+from typing import Final, get_args
 
 from coord.core.limits import Limit
 
-Limits: TypeAlias = Mapping[str, int]
+type Limits = Mapping[str, int]
 """Values of the limits that differ from production, by the name of their constant below `coord`; for the client, below
 `coord_client`."""
 

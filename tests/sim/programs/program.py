@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mappin
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
 from math import inf
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 import trio
 
@@ -23,7 +23,6 @@ from tests.sim.checks.exclusivity import belief_in
 if TYPE_CHECKING:
     from tests.sim.workloads.world import WorkloadWorld
 
-T = TypeVar("T")
 
 EXPECTED: Final = (ConnectionLost, SessionExpired, LockLost, WaitTimeout, NotReadOnly)
 """Errors that faults explain. Any other one ends the run."""
@@ -126,7 +125,7 @@ class Program:
             for operation in rng.choices(operations, k=rng.choice((1, 1, 2, 3))):
                 nursery.start_soon(execute, operation)
 
-    async def retry(self, step: Callable[[], Awaitable[T]]) -> T:
+    async def retry[T](self, step: Callable[[], Awaitable[T]]) -> T:
         """Repeat a step until it succeeds."""
         while True:
             with suppress(*EXPECTED):
@@ -134,7 +133,7 @@ class Program:
             await trio.sleep(0.1)
 
     @asynccontextmanager
-    async def entered(self, scope: Callable[[], AbstractAsyncContextManager[T]]) -> AsyncIterator[T]:
+    async def entered[T](self, scope: Callable[[], AbstractAsyncContextManager[T]]) -> AsyncIterator[T]:
         """Enter a scope, with as many attempts as it takes."""
         async with AsyncExitStack() as stack:
             yield await self.retry(lambda: stack.enter_async_context(scope()))

@@ -10,7 +10,7 @@ A case counts as reached, and gets a mark, if all its breaks have happened and t
 from collections import deque
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 import trio
 
@@ -54,7 +54,7 @@ from tests.sim.programs.tally import PATH as COUNTER
 from tests.sim.workloads.session import CheckedSession, SimulatedRequest
 from tests.sim.workloads.world import SET, WorkloadWorld, create, ensure, ensure_policy
 
-Write: TypeAlias = tuple[OpCode, Record | bytes]
+type Write = tuple[OpCode, Record | bytes]
 
 CHAIN: Final = "/i-chain"
 MAXIMUM: Final = "/i-max"

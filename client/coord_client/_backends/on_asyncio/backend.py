@@ -8,7 +8,7 @@ from contextvars import copy_context
 from functools import partial
 from math import inf
 from types import TracebackType
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import anyio
 
@@ -22,9 +22,6 @@ from coord_client._grants.block import Block
 from coord_client._grants.context import current_blocks, is_acting_for_thread, outside_of_blocks
 from coord_client._grants.grant import GrantState
 from coord_client._runtime.clock import Clock
-
-A = TypeVar("A")
-T = TypeVar("T")
 
 _top_tasks: Final[set[Task]] = set()  # references to the running tasks, as asyncio keeps only weak ones
 
@@ -58,7 +55,7 @@ class AsyncioBackend:
         work = WorkIndex(self._loop, get_hooks(self._loop).find_anyio_calls) if tracks_work else None
         return AsyncioBlock(grant, work, self._loop)
 
-    async def call_work(self, work: Callable[[A], Awaitable[T]], argument: A) -> T:
+    async def call_work[A, T](self, work: Callable[[A], Awaitable[T]], argument: A) -> T:
         return await call_in_own_task(work, argument)
 
     def call_in_task(self, function: Callable[[], object]) -> None:
@@ -67,7 +64,7 @@ class AsyncioBackend:
         else:
             self._loop.create_task(_call(function))
 
-    def wrap_for_signal_handler(self, function: Callable[[A], object]) -> Callable[[A], object]:
+    def wrap_for_signal_handler[A](self, function: Callable[[A], object]) -> Callable[[A], object]:
         loop = asyncio.get_running_loop()
         return lambda argument: asyncio.run_coroutine_threadsafe(_call(partial(function, argument)), loop)
 

@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection, Iterable
 from types import FrameType
+from typing import Any
 
 from coord_client._backends.on_asyncio.internals import (
     Task,
@@ -66,7 +67,7 @@ class Heirs:
                 caller = None
             self._are_waiters_spared = caller is not self._task and caller not in self._waiters
 
-    def spare(self, tasks: Iterable[object]) -> None:
+    def spare(self, tasks: Iterable[Any]) -> None:
         """Spare the waiters if one of `tasks` is among them."""
         if not self._waiters.keys().isdisjoint(tasks):
             self._are_waiters_spared = True

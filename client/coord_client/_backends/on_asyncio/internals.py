@@ -15,11 +15,11 @@ from contextvars import Context
 from functools import partial
 from inspect import CO_ASYNC_GENERATOR
 from types import AsyncGeneratorType, CoroutineType, FrameType, FunctionType
-from typing import Any, TypeAlias, TypeGuard
+from typing import Any, TypeGuard
 
-Future: TypeAlias = "asyncio.Future[Any]"
-Task: TypeAlias = "asyncio.Task[Any]"
-ExecutorCall: TypeAlias = "concurrent.futures.Future[Any]"
+type Future = asyncio.Future[Any]
+type Task = asyncio.Task[Any]
+type ExecutorCall = concurrent.futures.Future[Any]
 
 
 def is_task(value: object) -> TypeGuard[Task]:

@@ -7,16 +7,13 @@ as the timeouts of some old libraries do. None of that reaches the loop of `run`
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar, copy_context
-from typing import Any, TypeVar
+from typing import Any
 
 from coord_client._backends.on_asyncio.loop_hooks import get_hooks
 from coord_client._grants.context import current_holder, task_holders
 
-A = TypeVar("A")
-T = TypeVar("T")
 
-
-async def call_in_own_task(work: Callable[[A], Awaitable[T]], argument: A) -> T:
+async def call_in_own_task[A, T](work: Callable[[A], Awaitable[T]], argument: A) -> T:
     """Behave like `await work(argument)`: in its outcome, its cancellation, its context variables and its locks."""
     results: list[T] = []
     errors: list[BaseException] = []

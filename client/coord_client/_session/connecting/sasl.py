@@ -14,7 +14,7 @@ from concurrent.futures import Future
 from functools import partial
 from importlib.util import find_spec
 from random import SystemRandom
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import anyio
 
@@ -31,7 +31,6 @@ _NO_SECURITY_LAYER: Final = 1
 Exchange = Callable[[bytes], Awaitable[bytes | None]]
 """Sends a token to the server, and returns the server's next token."""
 
-T = TypeVar("T")
 
 MAX_TOKEN_AGE: Final = 60.0  # seconds; a server refuses a token that is older than Kerberos's clock skew of 300 s
 
@@ -152,17 +151,17 @@ async def _get_first_token(service: str, host: str) -> tuple[Any, bytes]:
         raise
 
 
-async def _call_gssapi(function: Callable[[], T]) -> T:
+async def _call_gssapi[T](function: Callable[[], T]) -> T:
     return await _wait_for_result(_start_gssapi_call(function))
 
 
-async def _wait_for_result(step: Future[T]) -> T:
+async def _wait_for_result[T](step: Future[T]) -> T:
     while not step.done():
         await anyio.sleep(POLL)
     return step.result()
 
 
-def _start_gssapi_call(function: Callable[[], T]) -> Future[T]:
+def _start_gssapi_call[T](function: Callable[[], T]) -> Future[T]:
     """Call a function of `gssapi` in a thread, because Kerberos reads files, and asks name servers and the KDC."""
 
     def call() -> T:

@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractContextManager, suppress
-from typing import Final, TypeVar
+from typing import Final
 
 import anyio
 
@@ -14,8 +14,6 @@ from coord_client._runtime.retry import retry_forever
 from coord_client._session.session_state import SessionState
 from coord_client._session.watches import Watch
 from coord_protocol.errors import ClientClosed, ClusterReset, CoordError, LockLost, NoNode, QuotaExceeded
-
-T = TypeVar("T")
 
 MAX_DELETION_WAIT: Final = 1.0  # seconds that a caller waits for a deletion, which then continues in the background
 MIN_DELETION_WAIT: Final = 0.1  # the same for a caller that is cancelled, or whose timeout has passed
@@ -107,7 +105,7 @@ async def _keep_deleting(client: BaseClient, delete: Callable[[], Awaitable[None
             return
 
 
-async def retry_until_there_is_room(client: BaseClient, operation: Callable[[], Awaitable[T]]) -> T:
+async def retry_until_there_is_room[T](client: BaseClient, operation: Callable[[], Awaitable[T]]) -> T:
     """Retry an operation for as long as a full quota, state or disk refuses it, and log warnings meanwhile.
 
     `QuotaExceeded` is not among the temporary errors, because a leader's function that raises it would repeat for ever.
@@ -124,7 +122,7 @@ async def retry_until_there_is_room(client: BaseClient, operation: Callable[[], 
             await anyio.sleep(ROOM_PAUSE)
 
 
-async def read_or_watch(
+async def read_or_watch[T](
     client: BaseClient, read: Callable[[str], Awaitable[tuple[T, Watch]]], path: str
 ) -> tuple[T | None, Watch]:
     """Call a method such as `Client.get_and_watch`. If `path` does not exist, return None, and watch its creation."""

@@ -12,7 +12,7 @@ from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager
 from contextvars import ContextVar
 from math import inf
 from traceback import format_exception_only
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import anyio
 
@@ -33,10 +33,6 @@ from coord_client._runtime.retry import RETRY_PAUSE, TEMPORARY
 from coord_client._shutdown.client_shutdown import ClientShutdown
 from coord_protocol.errors import ClientClosed, LockLost
 
-F = TypeVar("F", bound=Callable[..., Any])
-G = TypeVar("G", bound=Grant)
-T = TypeVar("T")
-
 FIRST_PAUSE: Final = 1.0
 MAX_PAUSE: Final = 30.0
 """Seconds before a failed function is called again. Repeated quick failures cause exponential backoff."""
@@ -49,7 +45,7 @@ _METHODS_WITH_WORK: Final[set[object]] = set()
 current_runner: Final[ContextVar[Runner]] = ContextVar("coord_client.runner")
 
 
-def takes_work(method: F) -> F:
+def takes_work[F: Callable[..., Any]](method: F) -> F:
     """Register a method whose first argument, `work`, is called with a grant.
 
     `coord_client.sync` runs that function in a thread.
@@ -116,7 +112,7 @@ def log_failure(error: BaseException, message: str, *arguments: object) -> None:
         log.error(message, *arguments, exc_info=error)
 
 
-class Result(NamedTuple, Generic[T]):
+class Result[T](NamedTuple):
     """The value that a function has returned. A function that was stopped has no `Result`."""
 
     value: T
@@ -215,7 +211,7 @@ class Runner:
         if outer is not None:
             self.grant.lose(f"the grant around it has ended: {outer!r}: {outer.lost}")
 
-    async def run(self, loop: Callable[[Runner], Awaitable[T]]) -> Result[T] | None:
+    async def run[T](self, loop: Callable[[Runner], Awaitable[T]]) -> Result[T] | None:
         """Run `loop` in the current task, which must be new. Return its result, or None after a stop."""
         act_inside_of(self.outer_grants)
         current_runner.set(self)
@@ -239,7 +235,7 @@ class Runner:
         if not self.is_stopping and not self._backend.are_all_tasks_cancelled():
             log.error("%s: the work was cancelled, and does not start again", self.path, exc_info=error)
 
-    async def call(
+    async def call[G: Grant, T](
         self, new_block: Callable[[], AbstractAsyncContextManager[G]], work: Callable[[G], Awaitable[T]]
     ) -> Result[T] | None:
         """Enter the block of a grant, and call `work`. Return its result, or None if it was stopped.

@@ -1,7 +1,6 @@
 """The runners of one call to `run` or `running`. A queue has one for each consumer, and other recipes have only one."""
 
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 import anyio
 
@@ -9,8 +8,6 @@ from coord_client._grants.grant import GrantKind
 from coord_client._runtime.logs import log
 from coord_client._shutdown.client_shutdown import ClientShutdown, is_second_ctrl_c
 from coord_client.recipes._common.runner import Result, Runner
-
-T = TypeVar("T")
 
 
 class RunnerGroup:
@@ -43,7 +40,7 @@ class RunnerGroup:
         if cancelled is not None:
             raise cancelled
 
-    async def supervise(self, loop: Callable[[Runner], Awaitable[T]]) -> Result[T] | None:
+    async def supervise[T](self, loop: Callable[[Runner], Awaitable[T]]) -> Result[T] | None:
         """Run `loop` in a new task for each runner. Return its result, or None after a stop.
 
         An error of one loop, or a cancellation of the caller, stops all loops, and is raised when they have ended.

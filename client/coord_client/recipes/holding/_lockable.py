@@ -6,7 +6,7 @@ from contextlib import suppress
 from functools import partial
 from math import inf
 from types import TracebackType
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 import anyio
 
@@ -44,11 +44,8 @@ _FAILED_LOCKS: Final = "_coord_failed_locks"
 weak references, and a reference to the object would keep the error from being pickled."""
 
 
-H = TypeVar("H", bound=Held)
-
-
 @async_only
-class Lockable(Generic[H]):
+class Lockable[H: Held]:
     """The ways to hold a lock or a leadership: a `with` block, or `acquire` and `release`.
 
     If the grant is lost, its block is stopped, and the `with` statement raises `LockLost`. Async code is cancelled, and

@@ -4,26 +4,24 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 from math import inf
-from typing import TypeVar
 
 from coord_client._grants.grant import DEFAULT_GRACE_PERIOD, GrantKind
 from coord_client.recipes._common.background import in_background, in_foreground
 from coord_client.recipes._common.recovery import retry_until_there_is_room
 from coord_client.recipes._common.runner import Runner, require_async, takes_work
-from coord_client.recipes.holding._lockable import H, Lockable
+from coord_client.recipes.holding._held import Held
+from coord_client.recipes.holding._lockable import Lockable
 from coord_client.recipes.holding._requirements import require_free_permit
 from coord_client.recipes.holding._statement import hold
 
-R = TypeVar("R")
 
-
-class Role(Lockable[H]):
+class Role[H: Held](Lockable[H]):
     """A grant that a function holds for as long as it can: a leadership or a partition."""
 
     _kind = GrantKind.ROLE
 
     @takes_work
-    async def run(self, work: Callable[[H], Awaitable[R]]) -> R:
+    async def run[R](self, work: Callable[[H], Awaitable[R]]) -> R:
         """Run a function as the leader, and start it again whenever the leadership ends.
 
             await client.election("/scheduler").run(schedule_jobs)
@@ -74,7 +72,7 @@ class Role(Lockable[H]):
         require_async(self.path, work)
         return in_background(self._client, self.path, self._kind, partial(self._compete, work))
 
-    async def _compete(self, work: Callable[[H], Awaitable[R]], runner: Runner) -> R:
+    async def _compete[R](self, work: Callable[[H], Awaitable[R]], runner: Runner) -> R:
         """Acquire the grant and call `work`, again and again, until a call finishes. Return its result."""
         while True:
             try:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
-from typing import Any, Final, NoReturn, TypeVar, cast
+from typing import Any, Final, NoReturn, cast
 
 import anyio
 
@@ -38,11 +38,9 @@ MIN_INTERVAL: Final = 0.01  # seconds; the cluster's clock counts milliseconds
 MAX_INTERVAL: Final = 1e9  # seconds: 31 years
 MIN_MAX_LATE: Final = 1.0  # seconds; even a punctual claim comes a few round trips after its tick
 
-R_co = TypeVar("R_co", covariant=True)
-
 
 @made_by("client.once_per(path, schedule)")
-class PeriodicJob(CheckedScope[R_co]):
+class PeriodicJob[R](CheckedScope[R]):
     """A periodic job, as `Client.once_per` returns it. `run` and `running` take part in all its runs.
 
         await client.once_per("/jobs/report", "30 2 * * *", tz="Europe/Berlin").run(write_report)
@@ -77,7 +75,7 @@ class PeriodicJob(CheckedScope[R_co]):
             _compete, client, path, schedule, timeout=timeout, max_hold=max_hold, max_late=max_late,
             grace_period=grace_period, started_at=started_at,
         )  # fmt: skip
-        super().__init__(cast(AbstractAsyncContextManager[R_co], self._compete(waits=wait)), "`once_per(…)`")
+        super().__init__(cast(AbstractAsyncContextManager[R], self._compete(waits=wait)), "`once_per(…)`")
 
     def __repr__(self) -> str:
         return f"<periodic job {self.path}>"

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, MutableMapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Extension, Op
@@ -20,9 +20,6 @@ from coord_protocol.arguments import require_type, wrong_type
 from coord_protocol.default_flags import strip_default_flags
 from coord_protocol.errors import InvalidRecord, NoAuth
 from coord_protocol.paths import join
-
-V = TypeVar("V")
-J = TypeVar("J")
 
 Writes = dict[str, bytes | None]
 """The new data of records, by key; None for a deletion."""
@@ -118,14 +115,14 @@ class Attempt:
         return True
 
 
-class AnyQueue(Protocol[J]):
+class AnyQueue[J](Protocol):
     """A `Queue` of the async API, or of the API for threads."""
 
     @property
     def producer(self) -> Producer[J]: ...
 
 
-class Draft(CallbackArgument, MutableMapping[str, V]):
+class Draft[V](CallbackArgument, MutableMapping[str, V]):
     """A mutable mapping through which the function of an update reads and changes the records.
 
     The function that you pass to `Replicated.update` may change the mapping itself, and the objects in it:
@@ -161,7 +158,7 @@ class Draft(CallbackArgument, MutableMapping[str, V]):
         """Whether a record in `_decoded` has unknown fields."""
         self._jobs: list[PendingItem] = []
 
-    def put(self, queue: AnyQueue[J], value: J, priority: int = DEFAULT_PRIORITY, *, delay: float = 0.0) -> None:
+    def put[J](self, queue: AnyQueue[J], value: J, priority: int = DEFAULT_PRIORITY, *, delay: float = 0.0) -> None:
         """Add an item to a queue in the same transaction as this update, to trigger a side effect after the commit.
 
         A record in `value` keeps the fields that this release's class does not know. The update raises `InvalidRecord`
@@ -387,7 +384,7 @@ class Draft(CallbackArgument, MutableMapping[str, V]):
             job.add_unknown_fields(self._type, by_identity)
 
 
-def run_attempt(
+def run_attempt[V](
     function: Callable[[Draft[V]], Any], client: BaseClient, record_type: RecordType[V], view: RecordView
 ) -> Attempt:
     """Call the function of an update with a new draft. An attempt with an error has no writes and no jobs."""

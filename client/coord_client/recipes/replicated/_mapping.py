@@ -7,7 +7,7 @@ from contextlib import suppress
 from contextvars import Context, copy_context
 from functools import partial
 from itertools import count
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Final, cast, overload
 
 import anyio
 
@@ -37,8 +37,6 @@ from coord_protocol.errors import ClusterReset, NodeExists, NoNode, OperationTim
 if TYPE_CHECKING:
     from cattrs import Converter
 
-V = TypeVar("V")
-R = TypeVar("R")
 
 READS_PER_TRIP: Final = 32
 """One of so many reads from other threads waits for the event loop. Otherwise dozens of busy readers would keep the GIL
@@ -52,7 +50,7 @@ CallInLoop = Callable[[Callable[[], Any]], Any]
 
 
 @made_by("client.replicated(path)")
-class Replicated(Generic[V]):
+class Replicated[V]:
     """A mapping from strings to records that all clients share, with local reads and transactional updates.
 
     `Client.replicated` opens this process's replica, which is safe to share between tasks:
@@ -96,8 +94,8 @@ class Replicated(Generic[V]):
     @overload
     def get(self, key: str) -> V | None: ...
     @overload
-    def get(self, key: str, default: R) -> V | R: ...
-    def get(self, key: str, default: R | None = None) -> V | R | None:
+    def get[R](self, key: str, default: R) -> V | R: ...
+    def get[R](self, key: str, default: R | None = None) -> V | R | None:
         """Return the record for `key`, or `default` if there is no such record."""
         if key not in self:
             return default
@@ -235,7 +233,7 @@ class Replicated(Generic[V]):
 
     # Writes.
 
-    async def update(
+    async def update[R](
         self, function: Callable[[Draft[V]], R], *, fence: Check | None = None, timeout: float | None = None
     ) -> R:
         """Read and change any number of records in one atomic transaction.
@@ -410,7 +408,7 @@ class Replicated(Generic[V]):
         self._require_usable()
         return self._committer.replica.moment.records
 
-    def _read_in_thread(self, read: Callable[[dict[str, StoredRecord]], R], call_in_loop: CallInLoop) -> R:
+    def _read_in_thread[R](self, read: Callable[[dict[str, StoredRecord]], R], call_in_loop: CallInLoop) -> R:
         """Apply `read` to the records between two transactions. It may run twice, and must not iterate over them."""
         moment = self._committer.replica.moment
         revision = moment.revision
@@ -475,7 +473,7 @@ class Replicated(Generic[V]):
                 stream.close()
 
 
-def snapshot_key_in_thread(replica: Replicated[V], key: str, call_in_loop: CallInLoop) -> Snapshot[V]:
+def snapshot_key_in_thread[V](replica: Replicated[V], key: str, call_in_loop: CallInLoop) -> Snapshot[V]:
     """Return a snapshot that has only the record for `key`, if it exists. Any thread may call this."""
     require_type("key", key, str)
     stored = replica._read_in_thread(lambda records: records.get(key), call_in_loop)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import weakref
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from coord_client._runtime.logs import log
 from coord_client.recipes.replicated._keys import unescape
@@ -15,8 +15,6 @@ from coord_protocol.extensions.changes import ChangeRecord
 from coord_protocol.extensions.children import HIDDEN_MZXID
 from coord_protocol.paths import join
 from coord_protocol.records import EventType
-
-V = TypeVar("V")
 
 
 class StoredRecord(NamedTuple):
@@ -111,7 +109,7 @@ class Moment:
         return added_or_changed | deleted
 
 
-def decode(record_type: RecordType[V], key: str, stored: StoredRecord) -> V:
+def decode[V](record_type: RecordType[V], key: str, stored: StoredRecord) -> V:
     """Return a new object for a record. Raises `InvalidRecord` and `NoAuth`."""
     if stored is HIDDEN:
         raise NoAuth(record_type.path_of(key))
@@ -119,7 +117,7 @@ def decode(record_type: RecordType[V], key: str, stored: StoredRecord) -> V:
 
 
 @dataclass(frozen=True, slots=True, eq=False, repr=False)
-class Snapshot(Mapping[str, V]):
+class Snapshot[V](Mapping[str, V]):
     """An immutable mapping that gives a consistent view of all records at one moment. Any thread may use it.
 
     `Replicated.snapshot` returns it. Each read of a value decodes a new object, and may raise `InvalidRecord` or

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from dataclasses import dataclass
-from typing import Generic, TypeVar, get_origin
+from typing import get_origin
 
 from coord_client._codec.base import Codec
 from coord_client._codec.fields import fields_of
@@ -12,11 +12,9 @@ from coord_client.recipes.replicated._keys import escape
 from coord_protocol.errors import InvalidRecord
 from coord_protocol.paths import join
 
-V = TypeVar("V")
-
 
 @dataclass(frozen=True, slots=True)
-class RecordType(Generic[V]):
+class RecordType[V]:
     """Encodes and decodes the records below `path`. Error messages name the record's znode."""
 
     path: str

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from itertools import zip_longest
 from math import inf
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 import trio
@@ -25,8 +25,6 @@ from coord_client import Client
 from coord_protocol.errors import NoAuth, NoNode
 from coord_protocol.job_health import JobProblem
 from coord_protocol.paths import join
-
-T = TypeVar("T")
 
 MAX_IDLE_RECIPES: Final = 200
 QUERY_TIMEOUT: Final = 5.0  # seconds
@@ -195,7 +193,7 @@ async def _summarize_job(client: Client, path: str, now_ms: int) -> Summary:
     return Summary(describe_job(job, now_ms), job_trouble=tuple(trouble))
 
 
-def _decode_json(data: bytes, shape: type[T]) -> T | None:
+def _decode_json[T](data: bytes, shape: type[T]) -> T | None:
     """Return JSON data that has this shape, or else None. Any client can write the znodes of a recipe."""
     try:
         return msgspec.convert(json.loads(data), shape)

@@ -6,7 +6,7 @@ one line. rich's `Table` also handles cells of several lines, and would need sec
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any, Final, Generic, Literal, TypeVar
+from typing import Any, Final, Literal
 
 from rich.cells import cell_len
 from rich.console import Console, ConsoleOptions, RenderableType, RenderResult
@@ -19,8 +19,6 @@ from coord.cli.tui.widgets.names import measure_name, shorten_names
 from coord.cli.tui.widgets.styles import HEADING, SELECTED, SELECTED_MARK
 from coord_protocol.printable import printable
 
-T = TypeVar("T")
-
 # Widths of the screen, in cells.
 NARROW: Final = 60
 USUAL: Final = 80
@@ -31,7 +29,7 @@ MARKS_WIDTH: Final = 2  # cells for the selection mark and the row's mark
 
 
 @dataclass(frozen=True, slots=True)
-class Column(Generic[T]):
+class Column[T]:
     """One column of a table whose rows are of type `T`."""
 
     heading: str
@@ -59,7 +57,7 @@ class Column(Generic[T]):
 
 
 @dataclass(frozen=True, slots=True)
-class ScrollingTable(Generic[T]):
+class ScrollingTable[T]:
     """Shows as many rows around the selected row as its height allows; all rows if it has no height."""
 
     columns: Sequence[Column[T]]
@@ -190,7 +188,7 @@ def find_window(row_count: int, height: int, selected: int | None) -> range:
     return range(first, first + visible_count)
 
 
-def measure_spare_width(columns: Sequence[Column[T]], width: int) -> int:
+def measure_spare_width[T](columns: Sequence[Column[T]], width: int) -> int:
     """Return the cells that a table of this width has for its columns without a fixed width."""
     widths = [column.width or 0 for column in columns if width >= column.min_screen_width]
     return width - MARKS_WIDTH - sum(widths) - _choose_gap(width) * len(widths)

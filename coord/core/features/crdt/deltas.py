@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from operator import itemgetter
 from struct import Struct
-from typing import Annotated, Final, NamedTuple, TypeAlias
+from typing import Annotated, Final, NamedTuple
 
 import msgspec
 
@@ -55,7 +55,7 @@ _CLIENT: Final = b"\0"
 _decode_entry: Final = msgspec.msgpack.Decoder(tuple[int, Entry]).decode
 _decode_additions: Final = msgspec.msgpack.Decoder(Additions).decode
 
-_Name: TypeAlias = str | tuple[bytes, int]
+type _Name = str | tuple[bytes, int]
 """Identifies one change within a delta: an entry by its path, or an addition by its client and number."""
 
 

@@ -12,7 +12,7 @@ from compression import zstd
 from functools import cached_property
 from itertools import chain, groupby
 from math import ceil
-from typing import Annotated, Any, Final, NamedTuple, Self, TypeVar
+from typing import Annotated, Any, Final, NamedTuple, Self
 
 import msgspec
 from msgspec import Raw
@@ -25,8 +25,6 @@ from coord.core.state.history.large_parts import LargeValue, long_acls, split_va
 from coord.core.state.history.last_acls import LastAcl
 from coord.core.state.znodes.acl import Acl, shared
 from coord_protocol.extensions.history import DROPPED_ACL
-
-_T = TypeVar("_T")
 
 SUFFIX: Final = ".changes"
 
@@ -287,7 +285,7 @@ def decode_head(data: bytes) -> FileHead:
     return _decode(_HEAD, data)
 
 
-def _decode(decoder: msgspec.msgpack.Decoder[_T], data: bytes) -> _T:
+def _decode[T](decoder: msgspec.msgpack.Decoder[T], data: bytes) -> T:
     try:
         return decoder.decode(data)
     except (msgspec.DecodeError, RecursionError) as error:

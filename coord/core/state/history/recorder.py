@@ -1,6 +1,6 @@
 """Describes the changes of the state machine for the history."""
 
-from typing import Final
+from typing import Any, Final
 
 from msgspec.structs import astuple, replace
 
@@ -96,5 +96,5 @@ class Recorder:
         if self._feature_levels.active < TIMERS_LEVEL:
             return change
         due_ms = find_due_time(old, self._tree.clock_ms, self.time_ms, self.jump_zxid)
-        fields = (*astuple(change), old.ttl_ms, due_ms)
+        fields: tuple[Any, ...] = (*astuple(change), old.ttl_ms, due_ms)
         return TimedChange(*fields)

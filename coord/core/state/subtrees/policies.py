@@ -15,15 +15,13 @@ from collections.abc import Iterable
 from enum import Enum
 from itertools import chain, islice
 from math import inf
-from typing import Final, TypeVar
+from typing import Final
 
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.errors import Code
 from coord_protocol.paths import MAX_DEPTH, MAX_PATH_LENGTH, parent_of
 from coord_protocol.policies import POLICY_PATH, DataType, Policy, SubtreeConsistency, parse_policy, subtrees_containing
 from coord_protocol.queues import is_item_name
-
-T = TypeVar("T")
 
 MAX_POLICY_BYTES: Final = 100
 """Maximum length of a policy znode's data, which keeps parsing fast."""
@@ -225,14 +223,14 @@ class Policies:
         return _nearest(self.types, path)
 
 
-def _nearest(policies: dict[str, T], path: str) -> T | None:
+def _nearest[T](policies: dict[str, T], path: str) -> T | None:
     """Return the policy of the nearest subtree that contains `path`."""
     for subtree in _nearest_first(policies, path):
         return policies[subtree]
     return None
 
 
-def _nearest_first(policies: dict[str, T], path: str) -> Iterable[str]:
+def _nearest_first[T](policies: dict[str, T], path: str) -> Iterable[str]:
     """Return the subtrees among `policies` that contain `path`, the deepest first."""
     if len(path) > MAX_PATH_LENGTH or path.count("/") > MAX_DEPTH:  # the log refuses such paths
         return ()

@@ -6,7 +6,7 @@ for these two threads, and their work overlaps in virtual time.
 
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import Final, TypeAlias
+from typing import Final
 
 from coord.core.raft import Persist
 from coord.core.replica.disk_requests import (
@@ -44,7 +44,7 @@ and the calls have not reached the disk."""
 UNSYNCED_SHARE: Final = 0.05
 """Duration of a read or write without a sync, as a fraction of the duration of a sync."""
 
-RunGuarded: TypeAlias = Callable[[Callable[[], None]], None]
+type RunGuarded = Callable[[Callable[[], None]], None]
 """Runs a step outside of a turn, and ends the process if the step raises `Killed` or `DiskFailed`."""
 
 

@@ -1,7 +1,7 @@
 """The writes that one process has accepted since its previous delta, in a form that is stored, sent and merged."""
 
 from collections.abc import Iterator
-from typing import Annotated, Final, NamedTuple, TypeAlias
+from typing import Annotated, Final, NamedTuple
 
 import msgspec
 
@@ -30,7 +30,7 @@ VERSION_BITS: Final = 32
 """Number of low bits of a serial number that contain the version of the delta: the number of its writes so far. The
 higher bits contain the number of the delta."""
 
-_Number: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=(1 << 62) - 1)]
+_Number = Annotated[int, msgspec.Meta(ge=0, le=(1 << 62) - 1)]
 """A number that fits into a key on the disk. Decoders refuse other numbers."""
 
 

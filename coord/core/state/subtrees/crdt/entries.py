@@ -12,7 +12,7 @@ Merging does not depend on the order in which deltas of several members arrive.
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Annotated, Final, NamedTuple, TypeAlias
+from typing import Annotated, Final, NamedTuple
 
 import msgspec
 
@@ -34,7 +34,7 @@ _CHANGE: Final = re.compile(rb"[+-][0-9]{1,18}").fullmatch
 _NUMBER: Final = re.compile(rb"-?[0-9]{1,18}").fullmatch
 _MERGED_NUMBER: Final = re.compile(rb"-?[0-9]{1,40}").fullmatch  # a sum of 2^64 entries has at most 39 digits
 
-IsMerged: TypeAlias = Callable[[str, int], bool]
+type IsMerged = Callable[[str, int], bool]
 """Function of a writer and a serial number. It returns whether all of the writer's writes up to that number are
 merged."""
 
@@ -107,10 +107,10 @@ _encode_siblings: Final = msgspec.msgpack.Encoder().encode
 _decode_siblings: Final = msgspec.msgpack.Decoder(tuple[dict[str, dict[int, int]], dict[str, int]]).decode
 
 
-Writes: TypeAlias = Annotated[int, msgspec.Meta(ge=0, lt=1 << 32)]
+Writes = Annotated[int, msgspec.Meta(ge=0, lt=1 << 32)]
 """Number of writes that an entry stands for. Decoders refuse numbers that do not fit into the version of a Stat."""
 
-AclBytes: TypeAlias = Annotated[int, msgspec.Meta(ge=0, lt=1 << 32)]
+AclBytes = Annotated[int, msgspec.Meta(ge=0, lt=1 << 32)]
 """Memory that the accepting member has reserved for the znode's ACL, in case the merge creates the znode."""
 
 
@@ -234,7 +234,7 @@ class Element(msgspec.Struct, frozen=True, gc=False, array_like=True, forbid_unk
         return Value(b"")
 
 
-Entry: TypeAlias = Sum | Highest | Text | Element
+Entry = Sum | Highest | Text | Element
 
 ENTRY_OF: Final[dict[DataType, type[Entry]]] = {
     DataType.COUNTER: Sum,
