@@ -25,8 +25,6 @@ can be reached within the client's `retry_timeout`. The exception is `CrdtRegist
 raises `ConnectionLost` instead.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from coord_client._operations.pages import ChildPages

@@ -14,8 +14,6 @@
 A policy (`coord policy set /config reads=linearizable`) sets the consistency for all clients of a subtree.
 """
 
-from __future__ import annotations
-
 import json
 from math import inf
 from typing import Final, Literal, NamedTuple, get_args

@@ -1,7 +1,5 @@
 """Addresses of servers in the form HOST:PORT, and lists of them."""
 
-from __future__ import annotations
-
 import re
 from ipaddress import IPv6Address
 from typing import Final, NamedTuple

@@ -11,8 +11,6 @@ connection attempts:
 Callers poll for the outcome, which works in the same way on trio, on asyncio and in threads.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import threading

@@ -11,8 +11,6 @@ policy therefore takes two writes:
 If a member does not finish in time, the old policy is written again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Final

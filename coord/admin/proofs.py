@@ -7,8 +7,6 @@
 The client trusts no server: it verifies the proofs itself.
 """
 
-from __future__ import annotations
-
 from coord.admin.requests import call_extension
 from coord.core.proofs import HASH_BYTES, LogHead, is_extension
 from coord_client import Client

@@ -3,8 +3,6 @@
 A long list is read in pages, one state after the other, so it may miss an item whose state changes during the call.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Final, Literal, NamedTuple, get_args

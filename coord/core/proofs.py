@@ -8,8 +8,6 @@ A leaf contains no data of clients, but a hash of the log's hash chain up to thi
 stays secret: a client that knows it could test guesses about the data of other clients.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Sequence
 from struct import Struct

@@ -1,7 +1,5 @@
 """The interface through which the recipes convert their values. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Any, NamedTuple, Protocol
 

@@ -1,7 +1,5 @@
 """The `Codec` for `bytes`. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from coord_client._codec.base import Settings

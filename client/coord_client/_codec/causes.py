@@ -3,8 +3,6 @@
 The text of an error may quote the data, which may be secret. An exception may have that text, but a log may not.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from itertools import islice

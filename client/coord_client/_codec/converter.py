@@ -1,7 +1,5 @@
 """The cattrs converter for JSON values, with hooks that refuse data instead of changing it. No I/O."""
 
-from __future__ import annotations
-
 import json
 import reprlib
 from collections import abc, deque

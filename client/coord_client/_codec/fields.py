@@ -1,7 +1,5 @@
 """The fields of dataclasses, attrs classes and pydantic models, and their defaults. No I/O."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping

@@ -7,8 +7,6 @@ the same value whatever the key holds.
 Keys are identified by *locations* such as `$.lines[].coupon`.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from itertools import chain

@@ -1,7 +1,5 @@
 """Converts values to JSON and back with cattrs. pydantic models use their own methods. No I/O."""
 
-from __future__ import annotations
-
 import json
 import reprlib
 from codecs import BOM_UTF8

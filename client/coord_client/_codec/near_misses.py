@@ -6,8 +6,6 @@ The check runs in the event loop, so equal keys in the objects of one class shar
 *sample* of the data, in which a collection keeps its first element and those with a key to try.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Hashable, Iterator, Mapping, Set
 from functools import cache

@@ -1,7 +1,5 @@
 """Compares a value with the copy that decoding its JSON returns. No I/O."""
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Collection, Iterator, Mapping
 from datetime import datetime, time

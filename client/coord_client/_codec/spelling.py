@@ -1,7 +1,5 @@
 """Decides which keys look like misspellings of which fields. No I/O."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import Final

@@ -15,8 +15,6 @@ asyncio passes the context of one request on to the later requests of its connec
 In a graceful shutdown, the grant is still valid, so the block may write.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from contextvars import Context, ContextVar
 from typing import Final, NoReturn, Protocol

@@ -1,7 +1,5 @@
 """`Nesting`: the grants whose blocks enclose some code, and checks of all of them in constant time."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from functools import cached_property
 from math import inf

@@ -14,8 +14,6 @@ The position of a watch also advances while its znodes do not change. Otherwise,
 the position of a quiet watch out of the servers' history.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final, NamedTuple
 

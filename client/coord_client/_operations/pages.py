@@ -4,8 +4,6 @@ The pages may show different states. The list has each item that existed during 
 znode of a lease may be missing if a client tried to delete it meanwhile, in a multi that failed.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Self
 

@@ -1,7 +1,5 @@
 """Signals between tasks: events of the running event loop, and bounded queues for one reader."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections import deque

@@ -1,7 +1,5 @@
 """Clear errors for misuse of the API that Python would ignore, or would report without naming the remedy."""
 
-from __future__ import annotations
-
 import functools
 import inspect
 import warnings

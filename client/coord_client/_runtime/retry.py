@@ -1,7 +1,5 @@
 """Retries of idempotent operations."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Final
 

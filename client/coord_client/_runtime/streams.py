@@ -1,7 +1,5 @@
 """The base class of all iterators whose steps wait."""
 
-from __future__ import annotations
-
 from typing import Self
 
 from coord_client._runtime.timeouts import RequireAnswer, within

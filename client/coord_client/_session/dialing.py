@@ -1,7 +1,5 @@
 """TCP and TLS connections to one IP address."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Awaitable, Callable, Mapping

@@ -13,8 +13,6 @@ has read while it sends no requests. Such code remembers the `Lineage` in which 
 requests within `Lineage.pinned`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar

@@ -10,8 +10,6 @@ A watch that resumes from a zxid reports each change, and needs a coord server. 
 `coord_client._operations.changes`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import IntEnum, auto
 from functools import partial

@@ -3,8 +3,6 @@
 The shutdown cancels no `with` block by itself, because the code after that block would assume that it had finished.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ A thread cannot be cancelled, but its blocking calls to a client can. Once the g
 can clean up. `Call.cancel_if_block_ended` applies these two rules.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from functools import partial

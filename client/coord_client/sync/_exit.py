@@ -1,7 +1,5 @@
 """The two steps that end the clients of a portal at the interpreter's exit."""
 
-from __future__ import annotations
-
 from typing import Final
 
 import anyio

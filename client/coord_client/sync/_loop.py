@@ -4,8 +4,6 @@ The default is a daemon thread with an asyncio loop, so that trio is not require
 runs the threads in lock-step with its own tasks.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

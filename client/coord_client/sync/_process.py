@@ -9,8 +9,6 @@ child therefore never touches the parent's portal or its file descriptors: all c
 Python's hooks.
 """
 
-from __future__ import annotations
-
 import atexit
 import multiprocessing
 import os

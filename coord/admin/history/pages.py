@@ -1,7 +1,5 @@
 """Read past changes in pages, from the newest to the oldest. A position is valid at all members."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from math import inf

@@ -1,7 +1,5 @@
 """The operations of `Admin.history`."""
 
-from __future__ import annotations
-
 from math import inf
 
 from coord.admin.history.pages import ALL_DATA, HistoryReader, Selection

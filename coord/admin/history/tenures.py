@@ -5,8 +5,6 @@ the oldest. When the creations of all known contenders of a lock have been read,
 contenders are then replayed and forgotten, so memory does not grow with the number of short locks.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import suppress

@@ -4,8 +4,6 @@ A certificate's file also contains its private key, so that one rename replaces 
 store. The extensions satisfy OpenSSL's strict verification, which Python turns on by default.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterable, Sequence
 from contextlib import suppress

@@ -9,8 +9,6 @@ A *survivor* is a task of the block that this cancellation has reached, but that
 If the task that has entered the block has ended, a loss cancels its heir: see the module `heirs`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager

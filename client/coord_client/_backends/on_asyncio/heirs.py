@@ -8,8 +8,6 @@ The second is a guess. A supervisor may have started the block for a task that l
 waiters are spared once another task or thread asks the grant whether it is still held.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Iterable
 from types import FrameType

@@ -4,8 +4,6 @@ This is the only module that uses its private names. If a release changes one, t
 `coord_client._backends.on_asyncio.checks` logs that. Nothing here changes an object of asyncio.
 """
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 import gc

@@ -3,8 +3,6 @@
 `create_task` and `run_in_executor` are wrapped on the loop object, for the rest of its life.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from contextvars import Context

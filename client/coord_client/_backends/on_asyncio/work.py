@@ -10,8 +10,6 @@ block. Each such *step* is of one of two kinds:
 The index learns of its steps from `coord_client._backends.on_asyncio.loop_hooks`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextvars import Context

@@ -8,8 +8,6 @@
 A step that fails raises `ConnectionLost`, and the `Connector` then tries the next server.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import partial

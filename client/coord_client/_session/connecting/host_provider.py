@@ -1,7 +1,5 @@
 """The order and pace of connection attempts."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import cycle
 

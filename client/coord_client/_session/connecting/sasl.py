@@ -6,8 +6,6 @@ A login is an item of `auth` with one of these schemes:
     ("kerberos", "SERVICE")     GSSAPI (RFC 4752), with the tickets of the process and the optional package `gssapi`
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Awaitable, Callable, Iterable
 from concurrent.futures import Future

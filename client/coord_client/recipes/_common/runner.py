@@ -4,8 +4,6 @@ Each loop of `run` or `running` has a `Runner`, with its own task. No cancellati
 The runner turns the cancellation into a graceful shutdown of its grant, and the caller waits.
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager

@@ -1,7 +1,5 @@
 """`PeriodicJob`: the result of `Client.once_per`."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial

@@ -8,8 +8,6 @@ After an update's function has run, one of four things happens:
     its commit is refused  The update fails if it was alone. Otherwise, each suspect retries in a commit of its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from copy import copy
 from math import inf

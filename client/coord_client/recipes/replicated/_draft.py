@@ -1,7 +1,5 @@
 """Runs the function of an update on private copies of the records, and records what it reads and writes. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, MutableMapping
 from contextlib import suppress
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The records at one moment: as the servers store them, and as the application reads them. No I/O."""
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass

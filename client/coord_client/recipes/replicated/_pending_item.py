@@ -1,7 +1,5 @@
 """An item that an update puts into a queue, and that may contain records with unknown fields. No I/O."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping
 from functools import partial

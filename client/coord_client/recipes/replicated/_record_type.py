@@ -1,7 +1,5 @@
 """The path and the type of a mapping's records. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass
 from typing import get_origin

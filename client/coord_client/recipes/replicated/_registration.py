@@ -1,7 +1,5 @@
 """The ephemeral znode of a record that exists only while its process runs: see `Replicated.register`."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 import anyio

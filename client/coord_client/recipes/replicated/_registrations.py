@@ -1,7 +1,5 @@
 """The registrations of one replica, indexed so that an update or a change does not visit all of them. No I/O."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager

@@ -8,8 +8,6 @@ A replica that has missed many changes stops replaying them once they have cost 
 The time to catch up thus depends on the size of the records, not on the number of changes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial

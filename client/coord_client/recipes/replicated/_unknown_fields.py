@@ -9,8 +9,6 @@ ones, because objects have no identity in JSON.
 Fields are identified by *locations* such as `$.owner.name`.
 """
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Callable, Iterator

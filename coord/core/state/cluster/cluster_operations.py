@@ -1,7 +1,5 @@
 """The commands that change the cluster's identity, members, limit of the state, and feature level."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
