@@ -22,7 +22,7 @@ SAME_EVERYWHERE = """
     http importlib inspect io ipaddress itertools json linecache logging math multiprocessing operator pathlib platform
     queue random re reprlib secrets shlex shutil sqlite3 ssl stat statistics string struct subprocess tempfile textwrap
     threading tomllib traceback types typing urllib uuid warnings weakref wsgiref zlib zoneinfo asyncio pickle
-    annotationlib compression
+    annotationlib compression unicodedata
 """
 """Modules of the standard library that may be used freely."""
 
