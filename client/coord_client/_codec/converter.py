@@ -12,7 +12,7 @@ from functools import cache, lru_cache
 from inspect import isabstract
 from math import isfinite
 from types import GenericAlias
-from typing import Any, Final, cast, get_args, get_origin
+from typing import Any, Final, TypeAliasType, cast, get_args, get_origin
 from uuid import UUID
 
 import cattrs
@@ -149,11 +149,24 @@ def _find_deque_limits(kind: Any) -> dict[str, int]:
     for field in find_fields(kind).values():
         if isinstance(field.default, deque) and field.default.maxlen is not None:
             limits[field.attribute] = field.default.maxlen
-        # The annotation may be a string. The factories of other fields are not called, as they may have side effects.
-        if field.factory is not None and "deque" in str(field.annotation).lower():
+        # The factories of other fields are not called, as they may have side effects.
+        if field.factory is not None and _mentions_deque(field.annotation):
             with suppress(Exception):  # the factory takes arguments, or returns no bounded deque
                 limits[field.attribute] = int(field.factory().maxlen)
     return limits
+
+
+def _mentions_deque(annotation: object) -> bool:
+    """Return whether an annotation, which may be a string, names a deque directly or through a `type` alias."""
+    parts = [annotation]  # grows during the loop
+    for part in parts:
+        inner = get_args(part)
+        origin = _origin_of(part)
+        if isinstance(origin, TypeAliasType):
+            with suppress(NameError):  # the alias has a name that only type checkers import
+                inner += (origin.__value__,)
+        parts += [kind for kind in inner if kind not in parts]
+    return any("deque" in str(part).lower() for part in parts)
 
 
 def _restore_deque_limits(value: Any) -> Any:

@@ -299,7 +299,33 @@ class CopiedLogins(pydantic.BaseModel):
     times: deque[int] = deque(maxlen=3)  # pydantic copies the default
 
 
-@pytest.mark.parametrize("kind", [Logins, AttrsLogins, ModelLogins, CopiedLogins])
+type Recent[T] = deque[T]
+type Times = Recent[int]
+type Tree = dict[str, Tree] | int
+
+
+@dataclass
+class AliasedLogins:
+    times: Times = field(default_factory=lambda: deque(maxlen=3))
+
+
+@dataclass
+class OptionalLogins:
+    times: Recent[int] | None = field(default_factory=lambda: deque(maxlen=3))
+
+
+@dataclass
+class Forest:
+    trees: list[Tree] = field(default_factory=list)
+
+
+def test_field_may_have_a_recursive_alias() -> None:
+    result = after_update(Forest, {}, lambda draft: draft.update(key=Forest([{"a": 1}])))
+
+    assert result == {"key": {"trees": [{"a": 1}]}}
+
+
+@pytest.mark.parametrize("kind", [Logins, AttrsLogins, ModelLogins, CopiedLogins, AliasedLogins, OptionalLogins])
 def test_deque_keeps_the_maxlen_of_its_default_unless_it_is_already_longer(kind: Any) -> None:
     def log_in(draft: Draft[Any]) -> None:
         for key in "new", "full", "long":
