@@ -154,16 +154,30 @@ def registers_an_exit_handler_before_it_connects(server: str) -> None:
     client = connect(server)
 
 
+def registers_an_exit_handler_after_it_connects(server: str) -> None:
+    atexit.register(_work_late, connect(server))
+
+
 def connects_in_an_exit_handler(server: str) -> None:
     atexit.register(lambda: _work_late(connect(_by_name(server))))
 
 
-def leaves_a_thread_in_a_forked_process(server: str) -> None:
-    def start() -> None:
-        client = connect(server)
-        _after_main_thread(lambda: _work_late(client))
+def _leave_a_thread(server: str) -> None:
+    client = connect(server)
+    _after_main_thread(lambda: _work_late(client))
 
-    multiprocessing.get_context("fork").Process(target=start).start()
+
+def leaves_a_thread_in_a_forked_process(server: str) -> None:
+    multiprocessing.get_context("fork").Process(target=_leave_a_thread, args=(server,)).start()
+
+
+def leaves_a_thread_in_a_child_of_a_fork_server(server: str) -> None:
+    """Use the default start method of Linux. The preloaded module has registered its exit handler before the fork."""
+    context = multiprocessing.get_context("forkserver")
+    context.set_forkserver_preload(["coord_client.sync"])
+    child = context.Process(target=_leave_a_thread, args=(server,))
+    child.start()
+    child.join()
 
 
 class _Owner:

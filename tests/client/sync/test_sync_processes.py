@@ -82,11 +82,20 @@ def test_sessions_are_closed_when_the_interpreter_exits(
         sync_programs.registers_an_exit_handler_before_it_connects,
         sync_programs.connects_in_an_exit_handler,
         sync_programs.leaves_a_thread_in_a_forked_process,
+        sync_programs.leaves_a_thread_in_a_child_of_a_fork_server,
         sync_programs.collects_a_client_in_its_own_thread,
     ],
 )
 def test_client_works_until_the_end_of_its_process(program: Callable[[str], None], server: str, client: Client) -> None:
     with running(program, server) as process:
+        assert end_of(process) == (0, "", "")
+
+    assert client.get_children("/") == ["late"]
+
+
+def test_exit_handler_works_with_lazy_imports(server: str, client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PYTHON_LAZY_IMPORTS", "all")
+    with running(sync_programs.registers_an_exit_handler_after_it_connects, server) as process:
         assert end_of(process) == (0, "", "")
 
     assert client.get_children("/") == ["late"]
