@@ -18,7 +18,7 @@ from coord.cli.common.parameters import VERSION, Duration, TakesNegativeValue, j
 from coord.cli.common.parents import create_guarding_parents
 from coord.cli.common.work import Work
 from coord.cli.common.znode_documents import stat_document
-from coord.cli.common.znode_paths import znode_path
+from coord.cli.common.znode_paths import as_utf8, znode_path
 from coord.core.config import LARGEST_FRAME_BYTES, MAX_FRAME_BYTES
 from coord.core.state.znodes.acl import digest_of, fix_up, shown_to
 from coord_client import ACL, OPEN_ACL_UNSAFE, Client, Stat
@@ -52,7 +52,7 @@ def _read_value(value: str | None, file: IO[bytes] | None) -> bytes | None:
             )
         return data
     if value is not None:
-        return value.encode(errors="surrogateescape")
+        return as_utf8(value).encode(errors="surrogateescape")
     return None
 
 
