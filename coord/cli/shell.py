@@ -6,6 +6,8 @@ The session runs on an event loop in a second thread, so that it keeps sending h
 
 import os
 import sys
+import threading
+import time
 from codecs import BOM_UTF8
 from contextlib import suppress
 from dataclasses import replace
@@ -26,7 +28,7 @@ from coord.cli.common.words import split_words
 from coord.cli.common.work import SharedSession
 from coord.cli.completion import answer
 from coord.platform import optional_module
-from coord.platform.unix_tool import checking_for_signals, is_ending
+from coord.platform.unix_tool import SIGNAL_CHECK_INTERVAL, checking_for_signals, is_ending
 
 PROMPT: Final = "coord> "
 MAX_HISTORY_LINES: Final = 1000
@@ -111,8 +113,7 @@ def _set_up_editing(readline: ModuleType, commands: click.Group, history_file: P
 
     readline.set_completer(complete)
     readline.set_completer_delims(" ")
-    uses_libedit = "libedit" in (readline.__doc__ or "")
-    readline.parse_and_bind("bind ^I rl_complete" if uses_libedit else "tab: complete")
+    readline.parse_and_bind("bind ^I rl_complete" if readline.backend == "editline" else "tab: complete")
 
     readline.set_auto_history(False)
     readline.set_history_length(MAX_HISTORY_LINES)
@@ -121,18 +122,35 @@ def _set_up_editing(readline: ModuleType, commands: click.Group, history_file: P
         readline.read_history_file(history_file)
 
 
+def _end_prompt_at_hang_up(has_hung_up: threading.Event) -> None:
+    """Wait until the terminal is gone, and then end the current line.
+
+    editline ignores the end of its input. `input` would spin for ever, run no signal handler, and keep the session.
+    """
+    while os.isatty(0):
+        time.sleep(SIGNAL_CHECK_INTERVAL)
+    has_hung_up.set()
+    reader, writer = os.pipe()
+    os.write(writer, b"\n" * 10)  # an unfinished key sequence takes the first ones
+    os.close(writer)
+    os.dup2(reader, 0)
+
+
 def _run_prompt(commands: click.Group) -> None:
     readline = optional_module("readline")  # not at the top: the import may write to the terminal
     state_home = os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")
     history_file = Path(state_home, "coord", "shell")
+    has_hung_up = threading.Event()
     if readline is not None:
         _set_up_editing(readline, commands, history_file)
+        if readline.backend == "editline":
+            threading.Thread(target=_end_prompt_at_hang_up, args=[has_hung_up], daemon=True).start()
 
     while not is_ending():
         try:
             with checking_for_signals():
                 line = input(PROMPT)
-            if line.strip() in EXIT_COMMANDS:
+            if has_hung_up.is_set() or line.strip() in EXIT_COMMANDS:
                 return
             if readline is not None and line and not line[0].isspace():
                 readline.add_history(line)

@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from tests.cli.commands import Shell
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.e2e
 
@@ -99,3 +100,21 @@ def test_prompt_recalls_and_completes_lines_and_survives_ctrl_c(
         terminal.type("\x10\n")  # Ctrl-P
         terminal.until_shown("Znodes:")
     assert "secret" not in (tmp_path / "coord" / "shell").read_text()
+
+
+@pytest.mark.ci
+def test_closed_terminal_ends_the_session_and_runs_no_unfinished_line(
+    coord_address: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    shell = Shell(coord_address)
+    with shell.on_terminal("shell") as terminal:
+        terminal.until_shown("coord> ")
+        terminal.type("put -e /held ''\n")
+        terminal.until_shown("coord> ")
+        terminal.type("put /unfinished x")
+        terminal.until_shown("unfinished x")
+        assert shell.ask("get", "/held").code == 0
+
+    wait_until(lambda: shell.ask("get", "/held").code == 1, "the end of the session")
+    assert shell.ask("get", "/unfinished").code == 1
