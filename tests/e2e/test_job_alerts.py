@@ -15,6 +15,7 @@ from coord.cli.setup.hosts import HTTP_OFFSET
 from coord.testing.local.ports import LOOPBACK, free_ports
 from coord_client import BadArguments, NoAuth
 from coord_client.sync import connect
+from tests.cli.commands import Shell
 from tests.cli.setup.clusters import coord, local_hosts, serving
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.server.monitoring.prometheus import ALERTS
@@ -98,7 +99,8 @@ def test_prometheus_fires_for_a_failed_run_and_for_a_job_without_workers(cluster
             wait_for_alerts(port, ["/other", "/shop"])
             metrics = fetch(cluster.http_port, "/metrics")
 
-            assert coord("once", "/secret/backup", "--force", "--profile", cluster.shop, "--", "true").code == 0
+            forced = Shell("").coord("once", "/secret/backup", "--force", "--profile", str(cluster.shop), "--", "true")
+            assert forced.code == 0
             wait_for_alerts(port, ["/other"])
         finally:
             prometheus.kill()
@@ -123,7 +125,7 @@ def test_refused_lock_names_both_remedies_in_the_paths_of_its_application(cluste
             with pytest.raises(BadArguments, match=r"^/report: .* /report/lock.* /report/clock"):
                 attempt()
         for command in ["lock", "/report"], ["lease", "acquire", "/report", "--owner=ann", "--ttl=60"]:
-            ended = coord(*command, "--profile", cluster.shop, *["--", "true"] * (command[0] == "lock"))
+            ended = Shell("").coord(*command, "--profile", str(cluster.shop), *["--", "true"] * (command[0] == "lock"))
             assert (ended.code, " /report/lock" in ended.stderr) == (2, True), ended.stderr
 
         with connect(f"{cluster.address}/", profile=cluster.other) as stranger, pytest.raises(NoAuth):

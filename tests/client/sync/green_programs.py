@@ -9,7 +9,7 @@ import time
 import weakref
 from contextlib import suppress
 
-from coord_client import _signals
+from coord_client._shutdown import signals
 from coord_client.renewal import Tls
 from coord_client.sync import Client, Item, client_per_process, connect, stop_on_signals
 from coord_client.sync._threads import MAIN_THREAD_WAKE_INTERVAL, ThreadLatch
@@ -163,7 +163,7 @@ def stops_while_a_greenlet_computes(server: str, *, yields: bool) -> None:
         finally:
             ended.set()
 
-    _signals.CLEANUP_AFTER_STOP = WAIT_TIMEOUT if yields else 0.3
+    signals.CLEANUP_AFTER_STOP = WAIT_TIMEOUT if yields else 0.3
     ended = threading.Event()
     thread = threading.Thread(target=compute, daemon=True)
     with connect(server) as client, stop_on_signals(client):
