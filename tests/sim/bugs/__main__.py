@@ -5,11 +5,10 @@
 
 import argparse
 import sys
-import time
 from multiprocessing import Pool
 
 from tests.sim.bugs import BUGS
-from tests.sim.bugs.search import SearchFailed, search
+from tests.sim.bugs.report import report
 
 
 def main() -> int:
@@ -30,16 +29,6 @@ def main() -> int:
             sys.stdout.flush()
     sys.stdout.write(f"{found} of {len(names)} bugs found\n")
     return 0 if found == len(names) else 1
-
-
-def report(name: str) -> tuple[bool, str]:
-    """Search for a bug. Return whether it was found, and a line about the result."""
-    start = time.process_time()
-    try:
-        finding = search(BUGS[name])
-    except SearchFailed as error:
-        return False, f"FAILED {name}: {error}"
-    return True, f"{name}: {finding}, in {time.process_time() - start:.1f} s"
 
 
 if __name__ == "__main__":
