@@ -33,6 +33,7 @@ def make_tls_hello() -> bytes:
     """Return the first message of a TLS handshake. A server answers it before it needs the client's certificate."""
     output = ssl.MemoryBIO()
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False  # the handshake is never finished
     connection = context.wrap_bio(ssl.MemoryBIO(), output)
     with suppress(ssl.SSLWantReadError):
         connection.do_handshake()
