@@ -6,8 +6,14 @@ from typing import BinaryIO
 
 def open_memory_file() -> tuple[BinaryIO, str] | None:
     """Return a new file that is never stored on a disk, and a name for it; None if the system has no such files."""
-    create = getattr(os, "memfd_create", None)
-    if create is None or not os.path.isdir("/proc/self/fd"):
+    if not os.path.isdir("/proc/self/fd"):
         return None
-    descriptor = create("coord")
-    return open(descriptor, "wb"), f"/proc/self/fd/{descriptor}"
+    if create := getattr(os, "memfd_create", None):
+        file: BinaryIO = open(create("coord"), "wb")  # noqa: SIM115
+    elif os.access("/dev/shm", os.W_OK):  # conda-forge builds Python without that function
+        from tempfile import TemporaryFile  # noqa: PLC0415 (it loads slowly)
+
+        file = TemporaryFile("wb", dir="/dev/shm")  # noqa: SIM115
+    else:
+        return None
+    return file, f"/proc/self/fd/{file.fileno()}"

@@ -185,3 +185,12 @@ def test_fence_uses_fsync_if_full_sync_is_refused(
 
     with FileFence(tmp_path / "fence").admit(1):
         assert syncs == [("plain", path.stat().st_ino) for path in (tmp_path, tmp_path / "fence")]
+
+
+@pytest.mark.needs_linux("TCP_INFO")
+def test_unsent_bytes_are_limited_on_linux_even_if_python_lacks_the_name(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr(socket, "TCP_NOTSENT_LOWAT", raising=False)
+    with socket.socket() as sock:
+        sockets.limit_unsent(sock, 12345)
+
+        assert sock.getsockopt(socket.IPPROTO_TCP, 25) == 12345
