@@ -65,6 +65,11 @@ def _hide_c_functions() -> None:
     sys.addaudithook(audit)
 
 
+def _hide_scheduling() -> None:
+    _delete(os="sched_(get|set).*|sched_param|SCHED_BATCH|SCHED_IDLE")
+    os.process_cpu_count = os.cpu_count  # as Python defines it without these functions
+
+
 FEATURES: Final[dict[str, Callable[[], None]]] = {
     "epoll": _hide_epoll,
     "proc": _hide_proc,
@@ -72,7 +77,7 @@ FEATURES: Final[dict[str, Callable[[], None]]] = {
     "eventfd": partial(_delete, os="eventfd.*|EFD_.*"),
     "fdatasync": partial(_delete, os="fdatasync"),
     "fallocate": partial(_delete, os="posix_fallocate"),
-    "scheduling": partial(_delete, os="sched_(get|set).*|sched_param|SCHED_BATCH|SCHED_IDLE"),
+    "scheduling": _hide_scheduling,
     "o-path": partial(_delete, os="O_PATH"),
     "peer-credentials": partial(_delete, socket="SO_PEERCRED"),
     "tcp-options": partial(_delete, socket="TCP_(?!NODELAY).*"),
