@@ -35,3 +35,12 @@ def test_path_is_read_by_the_locale(coord_address, monkeypatch, encoding, code):
 
     with connect(coord_address) as client:
         assert (client.exists("/café") is None) == bool(code)
+
+
+@pytest.mark.parametrize(("encoding", "code"), [("latin-1", 0), ("utf-8", 2)])
+def test_password_is_read_by_the_locale(coord_address, monkeypatch, encoding, code):
+    monkeypatch.setattr(locale, "getencoding", lambda: encoding)
+    shell = Shell(coord_address)
+    assert shell.ask("put", "/a", "x", "--acl", "auth::cdrwa", "--auth", "digest:bob:café").code == 0
+
+    assert shell.ask("get", "/a", "--auth", b"digest:bob:caf\xe9".decode(errors="surrogateescape")).code == code

@@ -177,6 +177,7 @@ def test_each_command_works(windows: Windows, address: str, tmp_path: Path) -> N
 
     assert ended.code == 0, ended.stderr
     assert {line: output for line, output in ended.document.items() if LINES[line] not in output} == {}
+    assert Shell(address).ask("get", "/b").stdout.strip() == "é".encode()
 
 
 def test_operator_sets_up_a_secure_cluster(machine: Windows, tmp_path: Path) -> None:

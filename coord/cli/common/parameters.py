@@ -1,6 +1,8 @@
 """Types of arguments and options, and the option --json."""
 
+import locale
 import re
+import sys
 from collections.abc import Callable
 from difflib import get_close_matches
 from typing import TYPE_CHECKING, Final, cast
@@ -190,3 +192,14 @@ class Parsed[T](click.ParamType[T]):
 
 
 json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+
+
+def as_utf8(argument: str) -> str:
+    """Read an argument as UTF-8, so that a path that `coord ls` prints works in each locale, or else by the locale."""
+    try:
+        data = argument.encode(sys.getfilesystemencoding(), "surrogateescape")  # `os.fsencode` differs on Windows
+        return data.decode()
+    except UnicodeEncodeError:
+        return argument
+    except UnicodeDecodeError:
+        return data.decode(locale.getencoding(), "surrogateescape")

@@ -153,7 +153,10 @@ def digest(*, user: str) -> None:
         raise click.BadParameter("expected a name without a colon; the password is read from stdin", param_hint="USER")
 
     if sys.stdin.isatty():
-        password = os.fsencode(click.prompt("Password", hide_input=True, confirmation_prompt=True, err=True))
+        try:
+            password = os.fsencode(click.prompt("Password", hide_input=True, confirmation_prompt=True, err=True))
+        except UnicodeDecodeError:
+            raise click.UsageError("the password is not UTF-8; set PYTHONUTF8=0, or write it to stdin") from None
     elif click.get_current_context().find_object(ClusterOptions):  # inside `coord shell`
         raise click.UsageError("commands in the shell cannot read stdin: run `coord acl digest` outside")
     else:
