@@ -68,6 +68,28 @@ def test_loop_around_take_finishes_its_item(
     assert attempts_left(client) == [(b"b", 1), (b"c", 1)]
 
 
+@pytest.mark.ci
+def test_signal_in_an_overdue_block_begins_the_shutdown(coord_address: str) -> None:
+    async def ignore_loss(worker: coord_client.Client) -> None:
+        async with worker.lock("/lock", max_hold=0.1):
+            overdue_at = time.monotonic() + 2  # the cleanup after a loss gets 1 s
+            while time.monotonic() < overdue_at:
+                with suppress(asyncio.CancelledError):
+                    await asyncio.sleep(0.05)
+            send(signal.SIGTERM)
+            with suppress(asyncio.CancelledError):
+                await asyncio.sleep(0.05)
+
+    async def main() -> bool:
+        async with coord_client.connect(coord_address) as worker, coord_client.stop_on_signals(worker):
+            await asyncio.gather(ignore_loss(worker), return_exceptions=True)
+            await asyncio.sleep(5)
+            return False
+        return True
+
+    assert asyncio.run(main())
+
+
 def test_loop_around_take_in_the_main_thread_finishes_its_item(client: Client, coord_address: str) -> None:
     with connect(coord_address) as worker, stop_on_signals(worker):
         for _ in range(3):

@@ -62,11 +62,11 @@ class AsyncioBackend:
         if asyncio.current_task(self._loop) is not None:
             function()
         else:
-            self._loop.create_task(_call(function))
+            with outside_of_blocks():  # an overdue block cancels each task that starts in its context
+                self._loop.create_task(_call(function))
 
     def wrap_for_signal_handler[A](self, function: Callable[[A], object]) -> Callable[[A], object]:
-        loop = asyncio.get_running_loop()
-        return lambda argument: asyncio.run_coroutine_threadsafe(_call(partial(function, argument)), loop)
+        return lambda argument: self._loop.call_soon_threadsafe(self.call_in_task, partial(function, argument))
 
     def find_waiting_tasks(self) -> Sequence[object]:
         task = asyncio.current_task()
