@@ -1,7 +1,7 @@
 """Whether a periodic job is in trouble. The servers' metrics and the commands share these rules. No I/O.
 
-A worker that dies records nothing. Its run shows as a claim without an outcome and without a holder of the lock,
-and then as `Claim.died` in the next claim. Times are Unix milliseconds on the cluster's clock.
+A worker that dies records nothing. Its run shows as a claim without an outcome, or as `Outcome.forced_by`, whose writer
+has left the lock, and then as `Claim.died` in the next claim. Times are Unix milliseconds on the cluster's clock.
 """
 
 from collections.abc import Sequence
@@ -44,16 +44,23 @@ def find_state(claim: Claim, problems: Sequence[JobProblem], *, is_checked: bool
     return JobState.OK if is_checked else JobState.UNCHECKED
 
 
-def find_last_outcome(claim: Claim, stored: Outcome, *, is_over: bool) -> Outcome:
-    """Return the outcome of the last run that has ended. `is_over` says that the claim's worker has left the lock.
+def has_worker_left(holder_czxid: int | None, *record_mzxids: int) -> bool:
+    """Return whether the last run is over: the lock is free, or its holder has come after the claim and the outcome."""
+    return holder_czxid is None or holder_czxid > max(record_mzxids)
 
-    For a run without a record, `ended_ms` is the time of the last claim.
+
+def find_last_outcome(claim: Claim, stored: Outcome, *, is_over: bool) -> Outcome:
+    """Return the outcome of the last run that has ended. `is_over` says that the last run's worker has left the lock.
+
+    For a run without a record, `ended_ms` is the time of the last claim, or the start of a forced run.
     """
     if claim.lacks_outcome(stored) and (is_over or claim.died):
         worker = claim.worker if is_over else claim.died
         return stored._replace(failure=NO_OUTCOME, worker=worker, ended_ms=claim.run_ms)
     if not any(claim.schedule) and stored.claim != claim.last_run:  # an earlier release has run the job since
         return Outcome()
+    if stored.forced_ms and is_over:
+        return stored._replace(failure=NO_OUTCOME, worker=stored.forced_by, ended_ms=stored.forced_ms)
     return stored
 
 

@@ -2,6 +2,7 @@
 
 import json
 from contextlib import suppress
+from functools import partial
 
 import pytest
 import trio
@@ -11,8 +12,8 @@ from coord.admin.jobs.status import JobStatus
 from coord.admin.recognition import Recipe, RecipeKind, recognize_persistent
 from coord_client import Create, LockLost, WaitTimeout
 from coord_client._profiles.values import parse_acl
-from coord_client.recipes.once import repeat_now
-from coord_protocol.job_health import JobProblem
+from coord_client.recipes.once import Cron, repeat_now
+from coord_protocol.job_health import NO_OUTCOME, JobProblem
 from coord_protocol.records import EventType
 from tests.admin.job_scene import DAY, MINUTE, NIGHTLY, PATH, TICK, open_scene
 
@@ -78,6 +79,45 @@ async def test_death_of_a_worker_is_reported_until_a_run_succeeds(schedule: str 
 
     assert [job.problems for job in seen] == [(JobProblem.FAILED,), (), (), ()]
     assert seen[0].outcome.worker == "worker"
+
+
+@pytest.mark.parametrize("has_run", [False, True])
+@pytest.mark.parametrize("schedule", [NIGHTLY, 3600])
+async def test_death_in_a_forced_run_is_reported_until_a_run_succeeds(schedule: str | float, has_run: bool) -> None:
+    async with open_scene() as scene:
+        if has_run:
+            await scene.run(schedule)
+        given = Cron(schedule) if isinstance(schedule, str) else schedule
+        with suppress(LockLost):
+            async with repeat_now(scene.worker, PATH, given, max_hold=None, grace_period=0):
+                seen = [await scene.read()]
+                scene.world.partition({"worker"}, {1})
+                await trio.sleep(10)
+        await trio.sleep(5)
+        seen.append(await scene.read())
+
+        await scene.world.jump_clock(DAY)
+        async with scene.operator.once_per(PATH, schedule):
+            seen.append(await scene.read())
+        seen.append(await scene.read())
+
+    assert [job.outcome.failure for job in seen] == ["", NO_OUTCOME, NO_OUTCOME, ""]
+    assert (seen[1].outcome.worker, bool(seen[1].outcome.last_success_ms)) == ("worker", has_run)
+
+
+@pytest.mark.parametrize("repair", ["lock", "force"])
+async def test_later_holder_does_not_hide_the_death_of_a_worker(repair: str) -> None:
+    async with open_scene() as scene:
+        with suppress(LockLost):
+            async with scene.worker.once_per(PATH, NIGHTLY):
+                scene.world.partition({"worker"}, {1})
+                await trio.sleep(10)
+
+        forced = partial(repeat_now, scene.operator, PATH, None, max_hold=None, grace_period=0)
+        async with scene.operator.lock(f"{PATH}/lock") if repair == "lock" else forced():
+            job = await scene.read()
+
+    assert (job.problems, job.outcome.worker) == ((JobProblem.FAILED,), "worker")
 
 
 async def test_max_hold_frees_the_lock_of_a_run_that_hangs() -> None:

@@ -6,9 +6,17 @@ from coord.admin.jobs.schedules import Plan, decode_note
 from coord_client import Client
 from coord_client.recipes._common.contender import read_first_contender
 from coord_protocol.errors import InvalidRecord, NoNode
-from coord_protocol.job_health import JobProblem, JobState, find_last_outcome, find_problems, find_state
-from coord_protocol.jobs import CLOCK, LOCK, OUTCOME, Claim, Outcome, is_clock_data
+from coord_protocol.job_health import (
+    JobProblem,
+    JobState,
+    find_last_outcome,
+    find_problems,
+    find_state,
+    has_worker_left,
+)
+from coord_protocol.jobs import CLOCK, LOCK, OUTCOME, Claim, ClockNote, Outcome, is_clock_data
 from coord_protocol.paths import join
+from coord_protocol.records import Stat
 
 NO_SCHEDULE: Final = "no worker has stored its schedule"
 OVERWRITTEN: Final = "its data was overwritten, so its workers fail"
@@ -46,26 +54,28 @@ class JobStatus(NamedTuple):
 
 async def read_job(client: Client, path: str, now_ms: int) -> JobStatus | None:
     """Return the state of the job at `path`, or None if there is no job. Raises `NoNode` and `NoAuth`."""
-    # A run records its outcome as it frees the lock, so the outcome is read after the holder.
+    # A run takes the lock before it writes, so the holder is read after the records.
     data, stat = await client.get(path)
-    running_since_ms = await _read_holder_time(client, path)
-    outcome_data, _ = await read_child(client, path, OUTCOME)
-    clock_data, clock_mtime = await read_child(client, path, CLOCK)
+    outcome_data, outcome_stat = await read_child(client, path, OUTCOME)
+    holder = await _read_holder(client, path)
+    running_since_ms = None if holder is None else holder.ctime
+    clock_data, clock_stat = await read_child(client, path, CLOCK)
     try:
         claim = Claim.decode(path, data, stat.mtime)
     except InvalidRecord:
         overwritten = JobStatus(Plan(Claim()), Outcome(), running_since_ms, why_unchecked=OVERWRITTEN)
         return overwritten if is_clock_data(clock_data) else None
     stored = Outcome.decode(outcome_data) or Outcome()
-    if not data and not stored.ended_ms:
+    if not (data or stored.ended_ms or stored.forced_ms):
         return None
 
-    is_over = False
-    if running_since_ms is None and claim.lacks_outcome(stored):
-        last_stat = await client.exists(path)
-        is_over = last_stat is not None and last_stat.mzxid == stat.mzxid
+    is_over = has_worker_left(None if holder is None else holder.czxid, stat.mzxid, (outcome_stat or stat).mzxid)
+    if is_over and (claim.lacks_outcome(stored) or stored.forced_ms):  # or a run has ended between the reads
+        latest_data, _ = await read_child(client, path, OUTCOME)
+        latest_stat = await client.exists(path)
+        is_over = latest_data == outcome_data and latest_stat is not None and latest_stat.mzxid == stat.mzxid
     outcome = find_last_outcome(claim, stored, is_over=is_over)
-    plan = Plan(claim, decode_note(clock_data, clock_mtime))
+    plan = Plan(claim, _decode_note(clock_data, clock_stat))
     if claim.is_paused:
         return JobStatus(plan, outcome, running_since_ms)
 
@@ -80,11 +90,11 @@ async def read_plan(client: Client, path: str) -> tuple[Plan, bytes, int]:
 
     Raises `NoNode` if `path` is not a job, and `InvalidRecord` if the job's data was overwritten.
     """
-    clock_data, clock_mtime = await read_child(client, path, CLOCK)
+    clock_data, clock_stat = await read_child(client, path, CLOCK)
     try:
         data, stat = await client.get(path)
         if data or is_clock_data(clock_data):
-            return Plan(Claim.decode(path, data, stat.mtime), decode_note(clock_data, clock_mtime)), data, stat.version
+            return Plan(Claim.decode(path, data, stat.mtime), _decode_note(clock_data, clock_stat)), data, stat.version
     except NoNode:
         pass
     except InvalidRecord:
@@ -93,16 +103,18 @@ async def read_plan(client: Client, path: str) -> tuple[Plan, bytes, int]:
     raise NoNode(path, "`coord job list` shows the jobs", summary="no such job")
 
 
-async def read_child(client: Client, path: str, name: str) -> tuple[bytes, int]:
-    """Return the data and the `mtime` of a child, which may be missing."""
+async def read_child(client: Client, path: str, name: str) -> tuple[bytes, Stat | None]:
+    """Return the data and the `Stat` of a child, which may be missing."""
     try:
-        data, stat = await client.get(join(path, name))
+        return await client.get(join(path, name))
     except NoNode:
-        return b"", 0
-    return data, stat.mtime
+        return b"", None
 
 
-async def _read_holder_time(client: Client, path: str) -> int | None:
+def _decode_note(data: bytes, stat: Stat | None) -> ClockNote:
+    return ClockNote() if stat is None else decode_note(data, stat.mtime)
+
+
+async def _read_holder(client: Client, path: str) -> Stat | None:
     holder = await read_first_contender(client, join(path, LOCK))
-    stat = None if holder is None else await client.exists(holder.znode)
-    return None if stat is None else stat.ctime
+    return None if holder is None else await client.exists(holder.znode)

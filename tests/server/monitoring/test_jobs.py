@@ -42,6 +42,10 @@ def add_job(client: Client, path: str = "/job", *, failure: str | None = "", **c
     return claim
 
 
+def take_lock(client: Client) -> None:
+    client.world.do(make.contend(client.session, client.epoch, f"/job/lock/{Mark.JOB}__lock__"))
+
+
 def count_jobs(world: MachineWorld, idle_ms: int = 0, subtree: str = "/") -> dict[str, float]:
     prefix = f'coord_periodic_jobs{{subtree="{subtree}",state="'
     values = metrics_of(world, idle_ms)
@@ -76,11 +80,29 @@ def test_job_has_one_state(
 ) -> None:
     world = MachineWorld()
     client = world.session()
-    add_job(client, "/job", failure=failure, **changes)
     if is_held:
-        world.do(make.contend(client.session, client.epoch, f"/job/lock/{Mark.JOB}__lock__"))
+        take_lock(client)
+    add_job(client, "/job", failure=failure, **changes)
 
     assert count_jobs(world, minutes * MINUTE) == {state: 1}
+
+
+@pytest.mark.parametrize("is_forced", [False, True])
+def test_run_without_an_outcome_has_failed_when_its_worker_has_left(is_forced: bool) -> None:
+    world = MachineWorld()
+    client = world.session()
+    take_lock(client)
+    claim = add_job(client, failure=None)
+    if is_forced:
+        client.create("/job/outcome", Outcome(claim=claim.last_run, forced_by="a", forced_ms=world.time_ms).encode())
+    take_lock(world.session())
+    seen = [count_jobs(world)]
+
+    for holder in sorted(path for path in world.machine.znodes if path.startswith("/job/lock/")):
+        client.delete(holder)
+        seen.append(count_jobs(world))
+
+    assert seen == [{"ok": 1}, {"failed": 1}, {"failed": 1}]
 
 
 def test_changed_schedule_counts_before_its_first_claim() -> None:

@@ -113,6 +113,8 @@ class JobChecker:
     def _on_outcome(self, change: Change) -> None:
         outcome, turn = Outcome.decode(change.znode.data or b""), self._released
         assert outcome is not None
+        if outcome.forced_ms:  # the start of a forced run
+            return
         assert turn is not None
         turn.has_outcome = True
         if not outcome.failure and not turn.is_finished:

@@ -1,20 +1,23 @@
-"""The calls of `coord once` that follow no claim rule: a forced run, and a job whose program cannot start."""
+"""The calls of the commands that follow no claim rule: a forced run, and the announcement of a schedule."""
 
 from collections.abc import AsyncIterator
 from functools import partial
 
+from coord_client._checks import Check
 from coord_client._grants.grant import require_grace_period
 from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.misuse import scope_function
+from coord_client._runtime.retry import TEMPORARY
 from coord_client.recipes.holding import hold
 from coord_client.recipes.holding._requirements import require_max_hold
 from coord_client.recipes.once._cron import Cron
 from coord_client.recipes.once._job import MAX_INTERVAL
-from coord_client.recipes.once._rules import find_used
+from coord_client.recipes.once._rules import decide, find_used
 from coord_client.recipes.once._run import Run, begin_run, noting_end
 from coord_client.recipes.once._ticks import claim_latest
 from coord_client.recipes.once._worker import Win, Worker
-from coord_protocol.errors import InvalidRecord, NoNode
+from coord_protocol.errors import ApiError, InvalidRecord, NoNode
+from coord_protocol.job_health import find_last_outcome
 from coord_protocol.jobs import Claim, ClockNote, Schedule
 from coord_protocol.paths import validate_path
 from coord_protocol.printable import printable_time
@@ -63,10 +66,24 @@ async def _force(worker: Worker, schedule: Cron | float | None, until: float) ->
                     break
         else:
             scheduled_at = printable_time(now_ms) if cron is None else cron.to_datetime(cron.find_latest(now_ms))
-            return Win(scheduled_at, stored.last_run, now_ms, reading.read_at, await worker.read_outcome())
+            repetition = Win(scheduled_at, stored.last_run, now_ms, reading.read_at, await worker.read_outcome())
+            return await _record_start(worker, stored, repetition)
         if win := await claim_latest(worker, each, reading, since_ms):
             return win
     return None
+
+
+async def _record_start(worker: Worker, claim: Claim, win: Win) -> Win:
+    """Note a run without a claim in the znode `outcome`, so that the job has failed if its worker dies."""
+    last = find_last_outcome(claim, win.previous_outcome, is_over=True)
+    started = last._replace(claim=claim.last_run, forced_by=worker.client.name, forced_ms=win.now_ms)
+    try:
+        await worker.client.transaction(Check(worker.contender.path), win.build_outcome_write(worker.path, started))
+    except TEMPORARY:
+        raise
+    except ApiError, InvalidRecord:  # the run's end warns if its outcome is refused too
+        return win
+    return win._replace(outcome_data=started.encode())
 
 
 async def _require_job(worker: Worker) -> None:
@@ -83,11 +100,16 @@ def _parse_stored(path: str, stored: Schedule) -> Cron | None:
 
 
 async def announce(client: BaseClient, path: str, schedule: Cron | float, *, waits: bool) -> None:
-    """Make a job known that this worker cannot run, so that it becomes overdue. This claims nothing."""
+    """Make a job or its new schedule known that this worker cannot run now. Its ticks are then owed a run."""
     validate_path(path)
     worker = Worker(client, path, schedule, waits=waits)
     try:
         reading = await worker.read()
-        await worker.announce(reading, reading.now_ms)
+        called_ms = reading.now_ms
+        if isinstance(schedule, Cron):
+            decision = decide(schedule, Claim(), called_ms=called_ms, now_ms=called_ms, waits=waits)
+            if decision.claims:  # the tick that this call was meant for is owed a run
+                called_ms = decision.latest_ms - 1
+        await worker.announce(reading, called_ms)
     finally:
         worker.view.close()
