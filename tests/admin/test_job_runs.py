@@ -93,10 +93,46 @@ async def test_only_a_job_can_be_paused() -> None:
 @pytest.mark.parametrize("schedule", [Cron(NIGHTLY), DAY.total_seconds() / 2], ids=["cron", "interval"])
 async def test_job_that_has_never_run_becomes_overdue(schedule: Cron | float) -> None:
     async with open_scene() as scene:
-        await announce(scene.worker, PATH, schedule, waits=False)
+        await announce(scene.worker, PATH, schedule, waits=True)
 
         assert await scene.problems_at(TICK + DAY - MINUTE) == ()
         assert await scene.problems_at(TICK + DAY + 11 * MINUTE) == (JobProblem.OVERDUE,)
+
+
+async def test_first_tick_is_owed_if_its_call_could_not_start_the_program() -> None:
+    async with open_scene() as scene:
+        await scene.world.jump_clock(TICK + MINUTE)
+        await announce(scene.worker, PATH, Cron(NIGHTLY), waits=False)
+
+        assert await scene.problems_at(TICK + 11 * MINUTE) == (JobProblem.OVERDUE,)
+        assert await wait_briefly(scene)
+        assert await list_rows(scene) == [("succeeded", 0)]
+
+
+@pytest.mark.parametrize("is_paused", [False, True])
+async def test_change_of_the_schedule_keeps_the_gap_of_the_earlier_one(is_paused: bool) -> None:
+    async with open_scene() as scene:
+        await scene.run()
+        await scene.world.jump_clock(TICK + 3 * DAY + 60 * MINUTE)
+        assert not await wait_briefly(scene, "0 4 * * *")
+        assert await list_rows(scene) == [("succeeded", 0), ("missed", 1, 3)]
+
+        for state in (True, False) if is_paused else ():
+            await set_paused(scene.operator, PATH, is_paused=state)
+        await scene.world.jump_clock(TICK + 3 * DAY + 91 * MINUTE)
+        assert await wait_briefly(scene, "0 4 * * *")
+
+        pause = [("paused",), ("resumed",)] if is_paused else []
+        assert await list_rows(scene) == [("succeeded", 0), ("missed", 1, 3), *pause, ("succeeded", 3)]
+
+
+async def test_tick_that_a_pause_drops_before_it_is_overdue_is_missed() -> None:
+    async with open_scene() as scene:
+        await scene.run()
+        await scene.world.jump_clock(TICK + DAY + 5 * MINUTE)
+        await set_paused(scene.operator, PATH, is_paused=True)
+
+        assert await list_rows(scene) == [("succeeded", 0), ("missed", 1, 1), ("paused",)]
 
 
 @pytest.mark.parametrize("earlier", [30 * 86_400, "30 2 10 * *"])

@@ -110,6 +110,16 @@ async def test_claim_names_the_ticks_behind_a_long_run_and_those_of_an_outage(ca
     assert all(part in in_outage for part in ("02:30:30", "02:30:50", "no worker"))
 
 
+async def test_worker_behind_a_long_run_names_each_tick_once(caplog):
+    async with world_at(TICK - SECOND) as (world, client), trio.open_nursery() as tasks:
+        standby = await world.connect()
+        async with client.once_per(PATH, "*/10 * * * * *", wait=True):
+            tasks.start_soon(partial(call, standby, "*/10 * * * * *", wait=True))
+            await trio.sleep(35)
+
+    assert [sum(tick in message for message in caplog.messages) for tick in ("02:30:10", "02:30:20")] == [1, 1]
+
+
 async def test_tick_past_max_late_is_skipped_with_one_warning(caplog):
     ticks = []
 
