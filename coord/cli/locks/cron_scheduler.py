@@ -6,6 +6,7 @@ and because a command must get SIGTERM and time to clean up while its lock is st
 """
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Final
 
 import trio
@@ -14,7 +15,7 @@ from coord.cli.locks.crontab import Job
 from coord.cli.locks.job_runs import extend_max_hold
 from coord.cli.locks.run_options import LockOptions
 from coord_client import Client, Run
-from coord_client.recipes.once import MAX_INTERVAL
+from coord_client.recipes.once import MAX_INTERVAL, Cron, announce
 from coord_protocol.errors import ClientClosed, CoordError
 
 ERROR_DELAY: Final = 10.0  # seconds between attempts after an error that an operator must repair, such as a full quota
@@ -72,10 +73,24 @@ class Scheduler:
     async def _serve_job(self, client: Client, path: str) -> None:
         try:
             while path in self.jobs and not self.is_stopping:
-                with trio.CancelScope() as self._calls[path]:
-                    await self._call(client, self.jobs[path])
+                async with trio.open_nursery() as tasks:
+                    tasks.start_soon(self._announce_changes, client, self.jobs[path])
+                    with trio.CancelScope() as self._calls[path]:
+                        await self._call(client, self.jobs[path])
+                    tasks.cancel_scope.cancel()
         finally:
             del self._calls[path]
+
+    async def _announce_changes(self, client: Client, job: Job) -> None:
+        """Store a reloaded schedule while the call with the old one waits for its run, or its ticks would be lost."""
+        while not self.is_stopping:
+            newest = self.jobs.get(job.path, job)
+            if newest.timing == job.timing:
+                await self._changed.wait()
+                continue
+            job = newest
+            with suppress(CoordError):  # the next call stores it too, and reports errors
+                await announce(client, job.path, Cron(job.timing.expression, job.timing.tz), waits=True)
 
     async def _call(self, client: Client, job: Job) -> None:
         """Take part in a job's runs until a cancellation. An error of one job must not end the others."""

@@ -43,10 +43,10 @@ class Hosts:
 
 
 @asynccontextmanager
-async def serving(world: coord.SimulatedWorld, text: str) -> AsyncIterator[Hosts]:
+async def serving(world: coord.SimulatedWorld, text: str, count: int = 2) -> AsyncIterator[Hosts]:
     hosts = Hosts()
     async with trio.open_nursery() as tasks:
-        for _ in range(2):
+        for _ in range(count):
             hosts.schedulers.append(Scheduler(OPTIONS, hosts.run_job, lambda path, _: hosts.logged.append(path)))
             tasks.start_soon(hosts.schedulers[-1].serve, await world.connect())
         hosts.load(text)
@@ -93,6 +93,16 @@ async def test_reload_interrupts_no_run_and_repeats_no_tick(edited: str) -> None
         await trio.sleep(200)
 
     assert (before, [command for _, _, command in hosts.finished]) == (0, ["echo 100"])
+
+
+async def test_tick_of_a_schedule_that_is_reloaded_during_a_run_is_caught_up() -> None:
+    text = "# coord: /a\n0 12 * * * echo 100"
+    async with coord.simulated(servers=1, start=NOON) as world, serving(world, text, count=1) as hosts:
+        await trio.sleep(15)
+        hosts.load("# coord: /a\n0,1 12 * * * echo 0")
+        await trio.sleep(120)
+
+    assert hosts.list_ticks("/a") == ["12:00:00+00:00", "12:01:00+00:00"]
 
 
 async def test_reload_changes_and_adds_jobs() -> None:
