@@ -45,7 +45,8 @@ def find_mistake(schedule: str, text: str, search_path: str | None) -> str | Non
 
     # `mail` is both a user and a program.
     if rest and (word == "root" or (_is_user(word) and not is_command(word, search_path))):
-        return f"{word!r} is a user, but each command runs as the user of `coord cron`; write `{schedule} {rest}`"
+        remedy = f"write `{schedule} {rest}`, or for a program of that name, its full path"
+        return f"{word!r} is a user, but each command runs as the user of `coord cron`; {remedy}"
 
     if once := _COORD_ONCE.search(text):
         options, _, program = once["arguments"].partition(" -- ")

@@ -54,6 +54,12 @@ def test_list_and_top_show_each_state(shell: Shell, client: Client) -> None:
     assert "/other/held" not in shell.ask("doctor", "--jobs").text
 
 
+def test_list_shows_that_a_job_is_running(shell: Shell, client: Client) -> None:
+    with client.once_per("/a", 3600):
+        assert "running" in shell.ask("job", "list").text
+    assert "running" not in shell.ask("job", "list").text
+
+
 def test_pause_and_resume_can_be_repeated_and_refuse_other_paths(shell: Shell, client: Client) -> None:
     run_job(client, "/jobs/a")
 

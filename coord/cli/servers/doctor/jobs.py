@@ -24,7 +24,10 @@ NARROWING: Final = "name the subtree of the jobs after the servers, as in --serv
 UNREADABLE: Final = "upgrade coord and tzdata on this machine, or give the workers a valid schedule"
 
 REMEDIES: Final = {
-    JobProblem.FAILED: "see `coord job runs {path}`; `coord once {path} --force -- COMMAND` repeats the run",
+    JobProblem.FAILED: (
+        "see `coord job runs {path}`; `coord cron FILE --force {path}` repeats the run, or without a crontab "
+        "`coord once {path} --force -- COMMAND`"
+    ),
     JobProblem.HANGS: "`coord top` shows the worker; --max-hold (in Python: max_hold) limits a run",
     JobProblem.OVERDUE: "check its workers and their schedule; if the job is retired, run `coord rm -r {path}`",
     JobProblem.AHEAD: "check the servers' clocks; if they are right now, `coord put {path} ''` forgets that tick",
