@@ -24,6 +24,7 @@ from coord_client._profiles.servers import (
 from coord_client._profiles.values import KEYS, LIST_KEYS, TLS_FILE_KEYS, format_acl, parse_option, split_acl
 from coord_client.renewal import Renewable, read_tls_files
 from coord_protocol.address import parse_hosts
+from coord_protocol.arguments import as_text, as_utf8
 from coord_protocol.records import ACL
 
 if TYPE_CHECKING:
@@ -120,13 +121,15 @@ def _collect_given_options(explicit: Mapping[str, Any]) -> dict[str, Any]:
 
     if is_file_name(given.get("profile", "")):  # the program, or a child process, may change its directory
         given["profile"] = os.path.abspath(os.path.expanduser(given["profile"]))
+    elif "profile" in given:
+        given["profile"] = as_utf8(given["profile"])
     return given
 
 
 def _refuse_local_fallback(name: str, format_option: Callable[[str], str]) -> None:
     """Raise an error if a named profile without servers would lead to this machine instead of the user's servers."""
     variable = VARIABLES["servers"]
-    variable_servers = os.environ.get(variable)
+    variable_servers = _read_variable_servers()
     if variable_servers:
         if not is_default_tree(variable_servers):
             raise ValueError(
@@ -146,7 +149,7 @@ def _refuse_dropped_roots(explicit: Collection[str], given: Mapping[str, Any], p
     """Raise an error if the given servers lack the root that the variable or the profile has for their cluster."""
     servers = given["servers"]
     variable = VARIABLES["servers"]
-    variable_servers = os.environ.get(variable, "")
+    variable_servers = _read_variable_servers()
     if "profile" not in explicit and shares_a_server(servers, variable_servers):
         refuse_dropped_root(servers, variable_servers, variable)
 
@@ -190,12 +193,22 @@ def _read_auth(name: str | None, servers: str | None) -> tuple[tuple[str, str], 
     return tuple(profile["auth"])
 
 
+def _read_variable_servers() -> str:
+    """Return the text of COORD_SERVERS, unchecked; "" if it is not set."""
+    return as_utf8(os.environ.get(VARIABLES["servers"], ""))
+
+
 def _read_variable(name: str) -> Any:
     """Return the parsed value of an option's variable; None if the variable is empty or not set."""
     variable = VARIABLES[name]
     text = os.environ.get(variable)
     if not text:
         return None
+    if name not in ("profile", *TLS_FILE_KEYS):  # file names keep their bytes
+        try:
+            text = as_text(text)
+        except ValueError as error:
+            raise ValueError(f"{variable}: {error}") from None
     if name == "default_acl":
         return parse_option(name, split_acl(text), variable)
     texts = text.split() if name in LIST_KEYS else [text]
@@ -211,7 +224,7 @@ def _find_foreign_sources(
     particular servers ("") may be sent to any server.
     """
     # A profile that the caller names turns the variables off.
-    variable_servers = "" if "profile" in explicit else os.environ.get(VARIABLES["servers"], "")
+    variable_servers = "" if "profile" in explicit else _read_variable_servers()
     profile_servers = profile.get("servers", "")
 
     meant_for = {"auth": variable_servers or profile_servers}

@@ -18,7 +18,7 @@ from click.core import ParameterSource
 from coord.cli.common.acl_option import acl_entry
 from coord.cli.common.cluster import DEFAULT_TIMEOUT, ClusterOptions
 from coord.cli.common.exit_codes import ExitCode, Failure, checking_arguments
-from coord.cli.common.parameters import Duration, Parsed, as_utf8
+from coord.cli.common.parameters import Duration, Parsed
 from coord_client._profiles.servers import DEFAULT_SERVERS
 from coord_client._profiles.settings import OPTIONS, choose_settings
 from coord_client._profiles.values import check_servers, parse_credentials
@@ -39,16 +39,6 @@ WHOLE_CLUSTER_COMMANDS: Final = frozenset(
 )
 """Commands that work on servers, or only with whole paths. They may be given servers without a profile's root."""
 
-
-def _parse_login(text: str) -> tuple[str, str]:
-    text = as_utf8(text)
-    try:
-        text.encode()
-    except UnicodeEncodeError:
-        raise ValueError("the credentials are not text in UTF-8 or in the locale's encoding") from None
-    return parse_credentials(text)
-
-
 _FILE: Final = click.Path(dir_okay=False, readable=False, path_type=Path)
 _OPTIONS: Final = (
     click.option(
@@ -57,7 +47,7 @@ _OPTIONS: Final = (
         help=f"Servers to connect to, by default {DEFAULT_SERVERS}. With ROOT, all paths are relative to ROOT.",
     ),
     click.option(
-        "--auth", type=Parsed("SCHEME:CREDENTIALS", _parse_login), multiple=True, envvar="COORD_AUTH",
+        "--auth", type=Parsed("SCHEME:CREDENTIALS", parse_credentials), multiple=True, envvar="COORD_AUTH",
         show_envvar=True, help="Credentials: digest:USER:PASSWORD, sasl:USER:PASSWORD or kerberos:SERVICE. `ps` shows "
         "this option to all users, so prefer the environment variable, which takes a space-separated list.",
     ),

@@ -1,8 +1,6 @@
 """Types of arguments and options, and the option --json."""
 
-import locale
 import re
-import sys
 from collections.abc import Callable
 from difflib import get_close_matches
 from typing import TYPE_CHECKING, Final, cast
@@ -11,6 +9,7 @@ import click
 
 from coord.server.configuration.durations import MAX_QUANTITY_LENGTH, parse_duration
 from coord.server.configuration.sizes import parse_size
+from coord_protocol.arguments import as_text
 from coord_protocol.printable import short_repr
 
 if TYPE_CHECKING:
@@ -160,7 +159,7 @@ def parse_zxid(text: str) -> int:
 
 
 class Parsed[T](click.ParamType[T]):
-    """A parameter type whose text is parsed by a function."""
+    """A parameter type whose text is parsed by a function. Not for file names, which must keep their bytes."""
 
     def __init__(
         self,
@@ -186,20 +185,12 @@ class Parsed[T](click.ParamType[T]):
         if not isinstance(value, str):  # click also converts values that were converted before
             return cast(T, value)
         try:
-            return self._parse(value)
+            return self._parse(as_text(value))
         except self._errors as error:
             self.fail(str(error), param, ctx)
 
 
+TEXT: Final = Parsed("text", str)
+"""Type of free text. click's own type would pass on the undecoded bytes of a locale other than UTF-8."""
+
 json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
-
-
-def as_utf8(argument: str) -> str:
-    """Read an argument as UTF-8, so that a path that `coord ls` prints works in each locale, or else by the locale."""
-    try:
-        data = argument.encode(sys.getfilesystemencoding(), "surrogateescape")  # `os.fsencode` differs on Windows
-        return data.decode()
-    except UnicodeEncodeError:
-        return argument
-    except UnicodeDecodeError:
-        return data.decode(locale.getencoding(), "surrogateescape")

@@ -16,7 +16,7 @@ from rich.segment import Segment
 from coord.cli.common.cluster import ClusterOptions
 from coord.cli.common.cluster_options import connection_options
 from coord.cli.common.exit_codes import ExitCode, Failure
-from coord.cli.common.parameters import Duration
+from coord.cli.common.parameters import TEXT, Duration
 from coord.cli.common.shortening import CUT
 from coord.cli.common.survey import describe_problems, exit_code_without_status
 from coord.cli.common.tables import new_console
@@ -49,6 +49,7 @@ WEB_FONTS: Final = re.compile(r"@font-face \{.*?\}", re.DOTALL)  # rich's image 
     "--filter",
     "filter_text",
     default="",
+    type=TEXT,
     help="List only rows with this text in their path or holder's name, or of this kind.",
 )
 @click.option(

@@ -13,7 +13,7 @@ from coord.cli.common.cluster_options import cluster_options
 from coord.cli.common.exit_codes import Failure
 from coord.cli.common.formatting import quantity
 from coord.cli.common.lines import print_lines, read_line
-from coord.cli.common.parameters import VERSION, json_option
+from coord.cli.common.parameters import TEXT, VERSION, json_option
 from coord.cli.common.progress import progress_bar
 from coord.cli.common.work import or_as_operator
 from coord.cli.common.znode_documents import stat_document
@@ -138,7 +138,7 @@ def _change_subtree(cluster: ClusterOptions, change: SubtreeAclChange) -> Stat:
 
 
 @acl.command(short_help="Print the digest of a password, for the super user or an ACL.")
-@click.argument("user")
+@click.argument("user", type=TEXT)
 def digest(*, user: str) -> None:
     """Print USER:DIGEST for a password that is typed at the terminal or read from the first line of stdin.
 

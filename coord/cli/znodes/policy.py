@@ -8,7 +8,7 @@ from coord.admin import Admin
 from coord.cli.common.cluster import ClusterOptions
 from coord.cli.common.cluster_options import cluster_options
 from coord.cli.common.exit_codes import ExitCode, Failure
-from coord.cli.common.parameters import json_option
+from coord.cli.common.parameters import TEXT, json_option
 from coord.cli.common.tables import PlainTable
 from coord.cli.common.work import or_as_operator
 from coord.cli.common.znode_paths import path_argument
@@ -43,7 +43,7 @@ def policy() -> None:
 
 @policy.command(name="set")
 @path_argument
-@click.argument("settings", metavar="SETTING...", nargs=-1, required=True)
+@click.argument("settings", type=TEXT, metavar="SETTING...", nargs=-1, required=True)
 @cluster_options
 def set_(cluster: ClusterOptions, *, path: str, settings: tuple[str, ...]) -> None:
     """Set the policy of PATH and everything below it, for example: coord policy set /config reads=linearizable.

@@ -14,7 +14,7 @@ from coord.cli.common.cluster import ClusterOptions
 from coord.cli.common.cluster_options import cluster_options
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.lines import print_lines
-from coord.cli.common.parameters import VERSION, Duration, TakesNegativeValue, as_utf8, json_option
+from coord.cli.common.parameters import VERSION, Duration, TakesNegativeValue, json_option
 from coord.cli.common.parents import create_guarding_parents
 from coord.cli.common.work import Work
 from coord.cli.common.znode_documents import stat_document
@@ -23,6 +23,7 @@ from coord.core.config import LARGEST_FRAME_BYTES, MAX_FRAME_BYTES
 from coord.core.state.znodes.acl import digest_of, fix_up, shown_to
 from coord_client import ACL, OPEN_ACL_UNSAFE, Client, Stat
 from coord_client._operations.policies import read_crdt_type
+from coord_protocol.arguments import as_utf8
 from coord_protocol.errors import NoNode, NotReadOnly
 from coord_protocol.paths import parent_of, validate_path
 from coord_protocol.requests import ANY_VERSION, MAX_ZNODE_TTL_MS

@@ -30,7 +30,7 @@ from coord.cli.common.cluster_options import cluster_options
 from coord.cli.common.confirmation import require_terminal_or_yes, yes_option
 from coord.cli.common.exit_codes import AS_SUPERUSER, ExitCode, Failure
 from coord.cli.common.formatting import count, quantity
-from coord.cli.common.parameters import json_option
+from coord.cli.common.parameters import TEXT, json_option
 from coord.cli.common.queue_items import ITEM_HEADINGS, format_item_cells, format_item_counts
 from coord.cli.common.tables import PlainTable
 from coord.cli.common.znode_documents import data_document
@@ -190,7 +190,7 @@ def _item_selection_options(command: Callable[..., None]) -> Callable[..., None]
         json_option,
         click.option("--force", is_flag=True, help="Also take away items that a consumer currently holds."),
         click.option("--dead", is_flag=True, help="Select all dead letters."),
-        click.argument("items", nargs=-1, metavar="[ITEM]…"),
+        click.argument("items", type=TEXT, nargs=-1, metavar="[ITEM]…"),
         path_argument,
     ):  # fmt: skip
         command = decorator(command)

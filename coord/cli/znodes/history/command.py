@@ -11,7 +11,7 @@ from coord.admin.recognition import split_item
 from coord.cli.common.cluster import ClusterOptions
 from coord.cli.common.cluster_options import cluster_options
 from coord.cli.common.exit_codes import ExitCode, Failure
-from coord.cli.common.parameters import json_option
+from coord.cli.common.parameters import TEXT, json_option
 from coord.cli.common.time_options import FORMS, TypedMoment, format_time, moment_type, resolve_moment
 from coord.cli.common.znode_paths import parse_item_name, path_argument
 from coord.cli.znodes.history.documents import report_document
@@ -26,7 +26,7 @@ from coord_protocol.queues import DEAD, ITEMS
 
 @click.command()
 @path_argument
-@click.argument("item", required=False)
+@click.argument("item", type=TEXT, required=False)
 @click.option("--since", type=moment_type, help=f"Begin after this moment: {FORMS}.")
 @click.option("--until", type=moment_type, help="End at this moment.")
 @click.option("-r", "--recursive", is_flag=True, help="Summarize everything that is or was below PATH.")
