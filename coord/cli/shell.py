@@ -4,11 +4,13 @@ The shell runs the same click commands as `coord` itself. They find the shell's 
 The session runs on an event loop in a second thread, so that it keeps sending heartbeats while the prompt waits.
 """
 
+import locale
 import os
 import sys
 import threading
 import time
 from codecs import BOM_UTF8
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from io import TextIOWrapper
@@ -119,7 +121,11 @@ def _set_up_editing(readline: ModuleType, commands: click.Group, history_file: P
     readline.set_history_length(MAX_HISTORY_LINES)
     with suppress(OSError):  # the shell also works without a home directory
         history_file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        readline.read_history_file(history_file)
+        try:
+            readline.read_history_file(history_file)
+        except OSError:  # editline refuses the plain lines that GNU readline writes, and would overwrite them
+            for line in history_file.read_bytes().splitlines():
+                readline.add_history(line.decode(errors="replace"))
 
 
 def _end_prompt_at_hang_up(has_hung_up: threading.Event) -> None:
@@ -136,20 +142,32 @@ def _end_prompt_at_hang_up(has_hung_up: threading.Event) -> None:
     os.dup2(reader, 0)
 
 
+def _input_without_editing(prompt: str) -> str:
+    """Read a line as `input` does, which always uses `readline` after that module's import."""
+    click.echo(prompt, nl=False)
+    if line := sys.stdin.readline():
+        return line.removesuffix("\n")
+    raise EOFError
+
+
 def _run_prompt(commands: click.Group) -> None:
     readline = optional_module("readline")  # not at the top: the import may write to the terminal
     state_home = os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")
     history_file = Path(state_home, "coord", "shell")
     has_hung_up = threading.Event()
+    read_input: Callable[[str], str] = input
+    if readline is not None and readline.backend == "editline":
+        threading.Thread(target=_end_prompt_at_hang_up, args=[has_hung_up], daemon=True).start()
+        if locale.getencoding().upper() != "UTF-8":  # editline silently drops bytes that the locale cannot decode
+            readline = None
+            read_input = _input_without_editing
     if readline is not None:
         _set_up_editing(readline, commands, history_file)
-        if readline.backend == "editline":
-            threading.Thread(target=_end_prompt_at_hang_up, args=[has_hung_up], daemon=True).start()
 
     while not is_ending():
         try:
             with checking_for_signals():
-                line = input(PROMPT)
+                line = read_input(PROMPT)
             if has_hung_up.is_set() or line.strip() in EXIT_COMMANDS:
                 return
             if readline is not None and line and not line[0].isspace():

@@ -118,3 +118,39 @@ def test_closed_terminal_ends_the_session_and_runs_no_unfinished_line(
 
     wait_until(lambda: shell.ask("get", "/held").code == 1, "the end of the session")
     assert shell.ask("get", "/unfinished").code == 1
+
+
+@pytest.mark.ci
+def test_prompt_keeps_non_ascii_input_in_the_c_locale(
+    coord_address: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    monkeypatch.setenv("LC_ALL", "C")
+    shell = Shell(coord_address)
+
+    with shell.on_terminal("shell") as terminal:
+        terminal.until_shown("coord> ")
+        terminal.type("put /a café\n")
+        terminal.until_shown("\n0")
+        terminal.until_shown("coord> ")
+        terminal.type("\x04")
+        assert terminal.wait() == 0
+
+    assert shell.ask("get", "/a").text.strip() == "café"
+
+
+@pytest.mark.ci
+def test_prompt_keeps_the_history_that_gnu_readline_has_written(
+    coord_address: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    history = tmp_path / "coord" / "shell"
+    history.parent.mkdir()
+    history.write_bytes(b"get /caf\xe9\nget /earlier\n")
+
+    with Shell(coord_address).on_terminal("shell") as terminal:
+        terminal.until_shown("coord> ")
+        terminal.type("help\n")
+        terminal.until_shown("Znodes:")
+
+    assert b"/earlier" in history.read_bytes()
