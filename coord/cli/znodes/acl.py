@@ -117,7 +117,7 @@ def set_(
     else:
         stat = cluster.write(or_as_operator(write))
         if stat.num_children:
-            remedy = "; --recursive changes them too" if passes_on_acl else ""
+            remedy = "; to change them too, set the earlier ACL again, and add --recursive" if passes_on_acl else ""
             click.echo(f"note: the children keep their ACLs{remedy}", err=True)
 
     if as_json:
