@@ -84,3 +84,18 @@ async def test_jobs_of_one_consumer_share_context_variables_and_locks():
         await client.queue("/queue").put_all([b"", b""])
         with pytest.raises(SystemExit, match="2"):
             await client.queue("/queue").run(work)
+
+
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")  # anyio's, which the factory did not get
+@on_asyncio
+async def test_connect_raises_the_error_of_a_task_factory_without_keyword_arguments():
+    loop = asyncio.get_running_loop()
+    loop.set_task_factory(lambda loop, coroutine, context=None: asyncio.Task(coroutine, loop=loop, context=context))
+    try:
+        with pytest.raises(TypeError, match="unexpected keyword argument"):
+            async with asyncio.timeout(1) as timeout, client_of(InlineServer()):
+                pytest.fail("a client without a session was returned")
+    finally:
+        loop.set_task_factory(None)
+
+    assert not timeout.expired()
