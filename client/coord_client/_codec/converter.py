@@ -12,14 +12,14 @@ from functools import cache, lru_cache
 from inspect import isabstract
 from math import isfinite
 from types import GenericAlias
-from typing import Any, Final, TypeAliasType, cast, get_args, get_origin
+from typing import Any, Final, TypeAliasType, cast, get_args, get_origin, get_type_hints
 from uuid import UUID
 
 import cattrs
 from cattrs.cols import list_structure_factory, mapping_structure_factory
 from cattrs.preconf.json import make_converter
 
-from coord_client._codec.fields import MAX_CACHED_CLASSES, find_fields, is_model
+from coord_client._codec.fields import MAX_CACHED_CLASSES, Field, find_fields, is_model
 
 _Hook = Callable[[Any, Any], Any]
 
@@ -150,10 +150,18 @@ def _find_deque_limits(kind: Any) -> dict[str, int]:
         if isinstance(field.default, deque) and field.default.maxlen is not None:
             limits[field.attribute] = field.default.maxlen
         # The factories of other fields are not called, as they may have side effects.
-        if field.factory is not None and _mentions_deque(field.annotation):
+        if field.factory is not None and _mentions_deque(_resolve_annotation(kind, field)):
             with suppress(Exception):  # the factory takes arguments, or returns no bounded deque
                 limits[field.attribute] = int(field.factory().maxlen)
     return limits
+
+
+def _resolve_annotation(kind: Any, field: Field) -> object:
+    """Return the annotation of a field with its strings and forward references evaluated, or else as it is."""
+    try:
+        return get_type_hints(kind)[field.attribute]
+    except Exception:  # for example, a name that only type checkers import
+        return field.annotation
 
 
 def _mentions_deque(annotation: object) -> bool:

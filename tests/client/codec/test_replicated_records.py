@@ -315,6 +315,24 @@ class OptionalLogins:
 
 
 @dataclass
+class QuotedLogins:
+    times: "Times" = field(default_factory=lambda: deque(maxlen=3))  # noqa: UP037  (as with `from __future__`)
+
+
+@dataclass
+class EarlyLogins:
+    times: LateTimes | None = field(default_factory=lambda: deque(maxlen=3))
+
+
+@attrs.define
+class EarlyAttrsLogins:
+    times: LateTimes = attrs.Factory(lambda: deque(maxlen=3))
+
+
+type LateTimes = deque[int]
+
+
+@dataclass
 class Forest:
     trees: list[Tree] = field(default_factory=list)
 
@@ -325,7 +343,13 @@ def test_field_may_have_a_recursive_alias() -> None:
     assert result == {"key": {"trees": [{"a": 1}]}}
 
 
-@pytest.mark.parametrize("kind", [Logins, AttrsLogins, ModelLogins, CopiedLogins, AliasedLogins, OptionalLogins])
+@pytest.mark.parametrize(
+    "kind",
+    [
+        *(Logins, AttrsLogins, ModelLogins, CopiedLogins),
+        *(AliasedLogins, OptionalLogins, QuotedLogins, EarlyLogins, EarlyAttrsLogins),
+    ],
+)
 def test_deque_keeps_the_maxlen_of_its_default_unless_it_is_already_longer(kind: Any) -> None:
     def log_in(draft: Draft[Any]) -> None:
         for key in "new", "full", "long":
