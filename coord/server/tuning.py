@@ -23,7 +23,8 @@ def tune_process() -> None:
 def _tune_collector() -> None:
     """Exclude all existing objects from garbage collection, and collect new objects less often.
 
-    Requests create no reference cycles, and the collector does not track znodes and log records at all.
+    Requests create no reference cycles, and the collector does not track log records, znodes and the tree's
+    dictionaries at all (`coord.core.state.untracked`).
     """
     gc.unfreeze()  # after a restart within the process, the previous server and its tree are frozen garbage
     gc.collect()

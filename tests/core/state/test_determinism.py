@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from coord.core.state.outcomes import Created
+from coord.core.state.snapshots import Loader, encode_state
 from coord.core.state.znodes.znode import Znode
 from tests.core.state import make
 from tests.core.state.workload import play
@@ -58,8 +59,29 @@ def test_garbage_collector_ignores_znodes() -> None:
         znode = world.znode(path)
         znode.get_data_body()
         assert not gc.is_tracked(znode)
-    # The dictionaries of children are tracked. With 10^6 znodes, a full collection takes 7 to 55 ms (measured).
     assert not any(isinstance(thing, Znode) for thing in gc.get_objects())
+
+
+@pytest.mark.parametrize("is_loaded", [False, True])
+def test_garbage_collector_ignores_the_dictionaries_of_the_tree(is_loaded: bool) -> None:
+    world = MachineWorld()
+    client = world.session()
+    paths = ["/a", "/a/b", *(f"/a/b/{number}" for number in range(100))]
+    for path in paths:
+        client.create(path)
+    for path in paths[3:]:  # enough to compact the dictionary
+        client.delete(path)
+    tree = world.machine.tree
+    if is_loaded:
+        loader = Loader()
+        for piece in encode_state(world.machine):
+            loader.add(piece)
+        assert not gc.is_tracked(loader._children)
+        tree = loader.finish().tree
+
+    tables = tree.znodes, tree.indexes.sizes._below, tree.znodes["/a"].children, tree.znodes["/a/b"].children
+
+    assert [gc.is_tracked(table) for table in tables] == [False] * 4
 
 
 def test_znode_with_100_bytes_takes_less_than_510() -> None:

@@ -22,6 +22,7 @@ from typing import Annotated, Any, Final, NamedTuple
 import msgspec
 
 from coord.core.limits import Limit
+from coord.core.state.untracked import untracked
 from coord.core.state.znodes.acl import OPEN, Acl, count_acl_memory
 from coord.core.state.znodes.znode import Znode
 from coord_protocol.paths import parent_of
@@ -74,7 +75,7 @@ class Sizes:
         """Changes of size by the path of the parent, in the format of `measure_znode`, that `propagate` has not yet
         added to the sums."""
 
-        self._below: dict[str, _Sum] = {}
+        self._below: dict[str, _Sum] = untracked({})
         """Sums by path. Znodes without children have no sum."""
 
     @classmethod

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from coord.core.limits import Limit
 from coord.core.state.alerts import WritesRefused
 from coord.core.state.log.feature_levels import FeatureLevels
+from coord.core.state.untracked import untracked
 from coord.core.state.znodes.acl import CLOSED, OPEN, READ_ONLY, Acl
 from coord.core.state.znodes.indexes import Indexes
 from coord.core.state.znodes.quotas import QUOTA_PATH, QuotaUse, Resource
@@ -53,6 +54,8 @@ class Tree:
             CONFIG_PATH: _system_znode(acl=READ_ONLY, aversion=-1),
             EXTENSIONS_PATH: _system_znode(acl=READ_ONLY, data=extensions_document()),
         }
+        untracked(self.znodes)
+
         self.clock_ms = 0
         """The machine's lease clock, from which TTLs and delays are counted."""
 
@@ -160,7 +163,7 @@ class Tree:
         """Add a new znode, and update the counters of its parent."""
         children = parent.children
         if children is None:
-            children = {path: None}
+            children = untracked({path: None})
         else:
             children[path] = None
         znodes = self.znodes
