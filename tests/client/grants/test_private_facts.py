@@ -5,6 +5,7 @@ import dis
 import gc
 import logging
 import signal
+import subprocess
 import sys
 import threading
 from types import FunctionType
@@ -187,3 +188,32 @@ async def test_checks_leave_no_coroutine_of_a_tracing_library_unawaited(monkeypa
     await checks.check_tasks_and_futures()
 
     assert ([wrapper.cr_frame for wrapper in wrappers], caplog.messages) == ([None], [])
+
+
+NESTED = """
+import asyncio, contextlib, sys, nest_asyncio2
+from coord_client import connect
+
+async def fail():
+    raise KeyError
+
+async def main():
+    async with connect(sys.argv[1]) as client:
+        with contextlib.suppress(KeyError):
+            async with client.lock("/lock"):
+                step = asyncio.ensure_future(asyncio.sleep(0.5))
+                await asyncio.gather(step, asyncio.to_thread(int), fail())
+        async with client.lock("/lock"):
+            print(step.done())
+
+nest_asyncio2.apply()
+asyncio.run(main())
+"""
+
+
+@pytest.mark.e2e
+@pytest.mark.needs("ci group")
+def test_lock_waits_for_a_failed_gather_under_nest_asyncio2_and_logs_nothing(coord_address):
+    ended = subprocess.run([sys.executable, "-c", NESTED, coord_address], capture_output=True, text=True, check=False)
+
+    assert (ended.stdout, ended.stderr) == ("True\n", "")
