@@ -6,6 +6,8 @@
     threads   `sync/_block.py`                  raising `ScopeEnded` from its calls to a client
 
 `GrantState.on_transition` decides when to cancel, and `coord_client._grants.statement` opens and closes the block.
+On trio, the cancel scope also has a deadline (`Block.set_deadline`), so trio itself cancels the block when time runs
+out, even before the grant's timer has run.
 """
 
 import threading

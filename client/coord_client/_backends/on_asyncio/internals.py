@@ -1,7 +1,10 @@
 """What asyncio knows about tasks and threads, but offers no public way to ask.
 
-This is the only module that uses its private names. If a release changes one, the answer is "nothing found", and
+If a release changes one of the private names in this module, the answer is "nothing found", and
 `coord_client._backends.on_asyncio.checks` logs that. Nothing here changes an object of asyncio.
+
+The only private name of asyncio in another module is `_getaddrinfo_debug`, by which `loop_hooks` recognizes a name
+look-up in asyncio's debug mode.
 """
 
 import asyncio

@@ -53,7 +53,9 @@ class _LockStatement:
             try:
                 # All blocks end before the first release, so that a loss during that round trip cancels nothing.
                 if not await self._inner.__aexit__(kind, error, trace) and error is not None:
-                    raise_unchanged(error)  # the release looks at `sys.exception()`, which a thread's error is not yet
+                    # The release learns of the block's error from `sys.exception()`. If the block ran in a thread, the
+                    # error is only an argument here, so it must be raised again in this task.
+                    raise_unchanged(error)
 
                 # The blocks have swallowed the cancellation after a loss, so raise `LockLost` in its place.
                 for held in locks:
