@@ -17,6 +17,7 @@ from coord.cli.locks.run_options import LockOptions
 from coord_client import Client, Run
 from coord_client.recipes.once import MAX_INTERVAL, Cron, announce
 from coord_protocol.errors import ClientClosed, CoordError
+from coord_protocol.exception_groups import raising_first_error
 
 ERROR_DELAY: Final = 10.0  # seconds between attempts after an error that an operator must repair, such as a full quota
 
@@ -61,23 +62,25 @@ class Scheduler:
 
     async def serve(self, client: Client) -> None:
         """Take part in all jobs until `stop`. Raises `ClientClosed`."""
-        async with trio.open_nursery() as tasks:
-            while not self.is_stopping:
-                self._changed = trio.Event()
-                for path in self.jobs:
-                    if path not in self._calls:
-                        self._calls[path] = trio.CancelScope()
-                        tasks.start_soon(self._serve_job, client, path)
-                await self._changed.wait()
+        with raising_first_error():
+            async with trio.open_nursery() as tasks:
+                while not self.is_stopping:
+                    self._changed = trio.Event()
+                    for path in self.jobs:
+                        if path not in self._calls:
+                            self._calls[path] = trio.CancelScope()
+                            tasks.start_soon(self._serve_job, client, path)
+                    await self._changed.wait()
 
     async def _serve_job(self, client: Client, path: str) -> None:
         try:
             while path in self.jobs and not self.is_stopping:
-                async with trio.open_nursery() as tasks:
-                    tasks.start_soon(self._announce_changes, client, self.jobs[path])
-                    with trio.CancelScope() as self._calls[path]:
-                        await self._call(client, self.jobs[path])
-                    tasks.cancel_scope.cancel()
+                with raising_first_error():
+                    async with trio.open_nursery() as tasks:
+                        tasks.start_soon(self._announce_changes, client, self.jobs[path])
+                        with trio.CancelScope() as self._calls[path]:
+                            await self._call(client, self.jobs[path])
+                        tasks.cancel_scope.cancel()
         finally:
             del self._calls[path]
 

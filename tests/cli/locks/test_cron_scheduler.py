@@ -13,7 +13,9 @@ from coord.cli.common.cluster import ClusterOptions
 from coord.cli.locks.cron_scheduler import ERROR_DELAY, Scheduler
 from coord.cli.locks.crontab import Job, parse_crontab
 from coord.cli.locks.run_options import LockOptions
-from coord_client import Client, Run
+from coord_client import Client, ClientClosed, Run
+from tests.client.inline_server import InlineServer
+from tests.client.opening import client_of
 
 pytestmark = pytest.mark.ci
 
@@ -129,6 +131,16 @@ async def test_job_with_a_foreign_znode_is_logged_once_and_runs_after_the_repair
             await trio.sleep(60)
 
     assert "12:01:00+00:00" in hosts.list_ticks("/a")
+
+
+async def test_closed_client_ends_serve_with_a_bare_error() -> None:
+    scheduler = Scheduler(OPTIONS, Hosts().run_job, print)
+    scheduler.replace_jobs(parse_crontab("CRON_TZ=UTC\n# coord: /a\n@daily true\n# coord: /b\n@daily true", "tab").jobs)
+    async with client_of(InlineServer()) as client:
+        pass
+
+    with pytest.raises(ClientClosed):
+        await scheduler.serve(client)
 
 
 async def test_hundred_idle_jobs_write_nothing() -> None:
