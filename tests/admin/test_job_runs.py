@@ -126,6 +126,15 @@ async def test_change_of_the_schedule_keeps_the_gap_of_the_earlier_one(is_paused
         assert await list_rows(scene) == [("succeeded", 0), ("missed", 1, 3), *pause, ("succeeded", 3)]
 
 
+async def test_tick_that_two_expressions_share_is_not_missed_at_the_change() -> None:
+    async with open_scene() as scene:
+        await scene.run()
+        await scene.world.jump_clock(TICK + DAY + MINUTE)
+        await scene.run("30 2,14 * * *")
+
+        assert await list_rows(scene) == [("succeeded", 0), ("succeeded", 1)]
+
+
 async def test_tick_that_a_pause_drops_before_it_is_overdue_is_missed() -> None:
     async with open_scene() as scene:
         await scene.run()

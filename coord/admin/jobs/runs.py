@@ -125,13 +125,14 @@ def _describe_step(step: _Step) -> Iterator[RunRow]:
     time_ms = _get_ms(change)
     if after.is_paused != before.claim.is_paused:
         if after.is_paused:
-            yield from _describe_gap_before_change(before)
+            yield from _describe_gap_before_change(before, time_ms)
             yield from _describe_gap(before, time_ms)
         kind = RowKind.PAUSED if after.is_paused else RowKind.RESUMED
         yield RunRow(kind, worker=change.author.name if change.author else "", started_ms=time_ms)
     elif after.run_ms and after.last_run != before.claim.last_run and before.claim != Claim() and not after.is_paused:
-        yield from _describe_gap_before_change(before)
-        yield from _describe_gap(before, after.period_start_ms if after.schedule.cron else after.run_ms)
+        claimed_ms = after.period_start_ms if after.schedule.cron else after.run_ms
+        yield from _describe_gap_before_change(before, claimed_ms)
+        yield from _describe_gap(before, claimed_ms)
 
 
 def _describe_gap(plan: Plan, end_ms: int) -> Iterator[RunRow]:
@@ -143,14 +144,14 @@ def _describe_gap(plan: Plan, end_ms: int) -> Iterator[RunRow]:
         yield RunRow(RowKind.MISSED, due.due_ms)
 
 
-def _describe_gap_before_change(plan: Plan) -> Iterator[RunRow]:
-    """Yield a row if the claim's expression has missed ticks before the first call with another expression."""
+def _describe_gap_before_change(plan: Plan, end_ms: int) -> Iterator[RunRow]:
+    """Yield a row if the claim's expression has missed ticks before `end_ms` and the first call with another one."""
     if plan.cron and plan.claim.schedule.cron and plan.schedule != plan.claim.schedule and not plan.claim.is_paused:
-        yield from _describe_gap(Plan(plan.claim), plan.note.since_ms)
+        yield from _describe_gap(Plan(plan.claim), min(plan.note.since_ms, end_ms))
 
 
 def _describe_present_gap(job: JobStatus, now_ms: int) -> Iterator[RunRow]:
-    yield from _describe_gap_before_change(job.plan)
+    yield from _describe_gap_before_change(job.plan, now_ms)
     if {JobProblem.OVERDUE, JobProblem.HANGS}.isdisjoint(job.problems):
         return
     latest_ms = job.due_ms

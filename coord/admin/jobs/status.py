@@ -37,6 +37,8 @@ class JobStatus(NamedTuple):
     problems: tuple[JobProblem, ...] = ()
     why_unchecked: str = ""
     """Reason why the job may hang or be overdue without such a problem; "" if it was checked, or is paused."""
+    has_open_run: bool = False
+    """Whether a run has begun, and its worker still holds the lock. Another holder may only keep runs out."""
 
     @property
     def claim(self) -> Claim:
@@ -70,19 +72,22 @@ async def read_job(client: Client, path: str, now_ms: int) -> JobStatus | None:
         return None
 
     is_over = has_worker_left(None if holder is None else holder.czxid, stat.mzxid, (outcome_stat or stat).mzxid)
-    if is_over and (claim.lacks_outcome(stored) or stored.forced_ms):  # or a run has ended between the reads
+    lacks_outcome = claim.lacks_outcome(stored) or bool(stored.forced_ms)
+    has_open_run = lacks_outcome and not is_over
+    if lacks_outcome and is_over:  # or a run has ended between the reads
         latest_data, _ = await read_child(client, path, OUTCOME)
         latest_stat = await client.exists(path)
         is_over = latest_data == outcome_data and latest_stat is not None and latest_stat.mzxid == stat.mzxid
     outcome = find_last_outcome(claim, stored, is_over=is_over)
     plan = Plan(claim, _decode_note(clock_data, clock_stat))
     if claim.is_paused:
-        return JobStatus(plan, outcome, running_since_ms)
+        return JobStatus(plan, outcome, running_since_ms, has_open_run=has_open_run)
 
     due = plan.find_due()
     problems = tuple(find_problems(claim, outcome, due, running_since_ms, now_ms))
     why_unchecked = plan.why_unreadable if any(plan.schedule) else NO_SCHEDULE
-    return JobStatus(plan, outcome, running_since_ms, plan.find_next(now_ms), due.due_ms, problems, why_unchecked)
+    next_ms = plan.find_next(now_ms)
+    return JobStatus(plan, outcome, running_since_ms, next_ms, due.due_ms, problems, why_unchecked, has_open_run)
 
 
 async def read_plan(client: Client, path: str) -> tuple[Plan, bytes, int]:
