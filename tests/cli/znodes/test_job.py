@@ -55,10 +55,11 @@ def test_list_and_top_show_each_state(shell: Shell, client: Client) -> None:
 
 
 def test_list_shows_that_a_job_is_running(shell: Shell, client: Client) -> None:
-    with client.once_per("/a", 3600):
-        assert "running" in shell.ask("job", "list").text
-    with client.lock("/a/lock"):
-        assert "running" not in shell.ask("job", "list").text
+    for block, is_run in (client.once_per("/a", 3600), True), (client.lock("/a/lock"), False):
+        with block:
+            [job] = shell.ask("job", "list", "--json").document["jobs"]
+
+        assert (job["is_running"], "running" in job["details"]) == (is_run, is_run)
 
 
 def test_pause_and_resume_can_be_repeated_and_refuse_other_paths(shell: Shell, client: Client) -> None:
