@@ -105,6 +105,22 @@ async def test_death_in_a_forced_run_is_reported_until_a_run_succeeds(schedule: 
     assert (seen[1].outcome.worker, bool(seen[1].outcome.last_success_ms)) == ("worker", has_run)
 
 
+@pytest.mark.parametrize("refusal", ["acl", "foreign data"])
+async def test_forced_run_begins_although_its_start_cannot_be_recorded(refusal: str) -> None:
+    async with open_scene() as scene:
+        await scene.run()
+        if refusal == "acl":
+            await scene.operator.set_acl(f"{PATH}/outcome", [parse_acl("world:anyone:r")])
+        else:
+            await scene.operator.set(f"{PATH}/outcome", b"notes")
+        before = await scene.operator.get(f"{PATH}/outcome")
+
+        async with repeat_now(scene.worker, PATH, None, max_hold=None, grace_period=0) as run:
+            assert run.scheduled_at == TICK
+
+        assert await scene.operator.get(f"{PATH}/outcome") == before
+
+
 @pytest.mark.parametrize("repair", ["lock", "force"])
 async def test_later_holder_does_not_hide_the_death_of_a_worker(repair: str) -> None:
     async with open_scene() as scene:
