@@ -6,6 +6,7 @@ errors            error codes, and exceptions that say whether the request may h
 pickling          the base class that makes those exceptions picklable
 exception_groups  the first error of a task group
 arguments         checks and error messages for arguments of the wrong type
+process_text      the decoding of a process's arguments and variables
 printable         escapes untrusted text for terminals and logs
 paths             rules for znode paths
 address           server addresses in the form HOST:PORT

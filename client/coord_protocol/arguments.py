@@ -1,10 +1,7 @@
-"""Checks and error messages for arguments of the wrong type, and the decoding of a process's arguments and variables.
+"""Checks and error messages for arguments of the wrong type.
 
 Requests are not checked in advance: `jute` and `paths` look for the wrong argument only after they fail to use it.
 """
-
-import locale
-import sys
 
 
 def wrong_type(name: str, value: object, expected: str) -> TypeError:
@@ -42,24 +39,3 @@ def require_type(name: str, value: object, *kinds: type, optional: bool = False)
     if isinstance(value, kinds) or (optional and value is None):
         return
     raise wrong_type(name, value, " or ".join(kind.__name__ for kind in kinds))
-
-
-def as_utf8(argument: str) -> str:
-    """Read an argument or a variable as UTF-8, which `coord ls` prints in each locale, or else by the locale."""
-    try:
-        data = argument.encode(sys.getfilesystemencoding(), "surrogateescape")  # `os.fsencode` differs on Windows
-        return data.decode()
-    except UnicodeEncodeError:
-        return argument
-    except UnicodeDecodeError:
-        return data.decode(locale.getencoding(), "surrogateescape")
-
-
-def as_text(argument: str) -> str:
-    """Return the result of `as_utf8`. Raises `ValueError`, which does not repeat the argument, if it is not text."""
-    text = as_utf8(argument)
-    try:
-        text.encode()
-    except UnicodeEncodeError:
-        raise ValueError("expected text in UTF-8 or in the locale's encoding") from None
-    return text

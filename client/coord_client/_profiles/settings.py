@@ -24,7 +24,7 @@ from coord_client._profiles.servers import (
 from coord_client._profiles.values import KEYS, LIST_KEYS, TLS_FILE_KEYS, format_acl, parse_option, split_acl
 from coord_client.renewal import Renewable, read_tls_files
 from coord_protocol.address import parse_hosts
-from coord_protocol.arguments import as_text, as_utf8
+from coord_protocol.process_text import as_text, as_utf8
 from coord_protocol.records import ACL
 
 if TYPE_CHECKING:

@@ -9,8 +9,8 @@ import click
 
 from coord.server.configuration.durations import MAX_QUANTITY_LENGTH, parse_duration
 from coord.server.configuration.sizes import parse_size
-from coord_protocol.arguments import as_text
 from coord_protocol.printable import short_repr
+from coord_protocol.process_text import as_text
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem

@@ -23,9 +23,9 @@ from coord.core.config import LARGEST_FRAME_BYTES, MAX_FRAME_BYTES
 from coord.core.state.znodes.acl import digest_of, fix_up, shown_to
 from coord_client import ACL, OPEN_ACL_UNSAFE, Client, Stat
 from coord_client._operations.policies import read_crdt_type
-from coord_protocol.arguments import as_utf8
 from coord_protocol.errors import NoNode, NotReadOnly
 from coord_protocol.paths import parent_of, validate_path
+from coord_protocol.process_text import as_utf8
 from coord_protocol.requests import ANY_VERSION, MAX_ZNODE_TTL_MS
 
 MAX_TTL: Final = MAX_ZNODE_TTL_MS // 1000  # seconds
