@@ -99,7 +99,7 @@ class DiskStalled(msgspec.Struct, frozen=True, gc=False):
 
 class TransferStarted(msgspec.Struct, frozen=True, gc=False):
     """This leader accepts no more proposals, and transfers the leadership to `target` as soon as that member's log is
-    up-to-date."""
+    up-to-date. A transfer that turns to further successors has one such event for each."""
 
     term: Term
     target: MemberId

@@ -88,6 +88,43 @@ def test_leader_aborts_transfer_after_election_timeout() -> None:
     assert raft.can_propose
 
 
+def test_leader_names_the_successor_to_which_it_turns_if_the_target_lacks_entries() -> None:
+    raft = leader()
+    raft.transfer_leadership(0.0, to=TWO, alternatives=[THREE])
+    events = list(raft.take_ready().events)
+    messages = []
+    while not any(isinstance(message, TimeoutNow) for _, message in messages):
+        now = raft.next_deadline()
+        assert now < raft.config.election_timeout
+        acked(raft, THREE, 1, now)
+        raft.advance_time(now)
+        ready = raft.take_ready()
+        events += ready.events
+        messages += ready.messages
+
+    assert (THREE, TimeoutNow(Term(1))) in messages
+    assert events == [TransferStarted(Term(1), TWO), TransferStarted(Term(1), THREE)]
+
+
+def test_leader_names_each_successor_once_while_all_decline() -> None:
+    raft = leader()
+    acked(raft, TWO, 1)
+    acked(raft, THREE, 1)
+    raft.transfer_leadership(0.0, to=TWO, alternatives=[THREE])
+    events = []
+    asked = []
+    while (now := raft.next_deadline()) < raft.config.election_timeout:
+        ready = raft.take_ready()
+        events += ready.events
+        asked += [peer for peer, message in ready.messages if isinstance(message, TimeoutNow)]
+        raft.advance_time(now)
+        for peer in (TWO, THREE):
+            raft.step(peer, AppendReply(raft.term, raft.role.round, Index(1)), now)
+
+    assert asked[:3] == [TWO, THREE, TWO]
+    assert events == [TransferStarted(Term(1), TWO), TransferStarted(Term(1), THREE)]
+
+
 def test_leader_chooses_reachable_target_with_longest_log() -> None:
     """A member with a lost connection may have had the longest log before."""
     raft = leader(voters=(1, 2, 3, 4, 5))
