@@ -1,6 +1,6 @@
 """Grants on trio. A cancelled scope stays cancelled, and ends only after the work that it has not abandoned."""
 
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Coroutine
 from contextvars import copy_context
 from functools import partial
 from math import inf
@@ -8,6 +8,7 @@ from typing import Any
 
 import trio
 
+from coord_client._grants.backend import Backend
 from coord_client._grants.block import OVERDUE_AFTER, Block
 from coord_client._grants.context import outside_of_blocks
 from coord_client._grants.grant import GrantState
@@ -46,8 +47,8 @@ class TrioBlock(Block):
         return self._scope.__exit__(type(error), error, error.__traceback__)
 
 
-class TrioBackend:
-    """`coord_client._grants.backend.Backend` on trio."""
+class TrioBackend(Backend):
+    """The event loop of one client on trio."""
 
     def __init__(self) -> None:
         self.clock = Clock(self._set_alarm)
@@ -82,21 +83,9 @@ class TrioBackend:
     async def call_work[A, T](self, work: Callable[[A], Awaitable[T]], argument: A) -> T:
         return await call_interruptibly(work, argument)
 
-    def call_in_task(self, function: Callable[[], object]) -> None:
-        function()  # even timers run in a task
-
     def wrap_for_signal_handler[A](self, function: Callable[[A], object]) -> Callable[[A], object]:
         token = trio.lowlevel.current_trio_token()
         return lambda argument: token.run_sync_soon(function, argument)
 
-    def find_waiting_tasks(self) -> Sequence[object]:
-        return ()  # a task has no result
-
     def start_top_task(self, run: Callable[[], Coroutine[Any, Any, None]], on_skipped: Callable[[], object]) -> None:
         trio.lowlevel.spawn_system_task(run, context=copy_context())
-
-    def are_all_tasks_cancelled(self) -> bool:
-        return False
-
-    async def check_private_facts(self) -> None:
-        """Do nothing, because no protection relies on one."""

@@ -19,20 +19,13 @@ from typing import Final, NoReturn
 import anyio
 import anyio.lowlevel
 
-from coord_client._backends.on_asyncio.tasks import is_cancelled_by_asyncio
-from coord_client._grants.context import current_blocks, current_holder, is_acting_for_thread
+from coord_client._grants.context import current_blocks, current_holder
 from coord_client._grants.grant import GrantKind, GrantState
 from coord_client._grants.nesting import Nesting
-from coord_client._runtime.event_loop import running_trio
-from coord_client._runtime.logs import log
 from coord_client._shutdown.client_shutdown import ClientShutdown
 from coord_protocol.errors import ClientClosed
 
 SHUTTING_DOWN: Final = "a graceful shutdown has begun"
-
-MAX_CANCELLATION_DELAY: Final = 1.0
-"""Seconds for a cancellation to reach the child tasks of a block on asyncio. A `TaskGroup` cancels its tasks only after
-the `with` statements inside it have exited, which can take a few round trips."""
 
 
 class Admission:
@@ -56,7 +49,7 @@ class Admission:
             return False
         if anyio.current_effective_deadline() == -inf:  # the caller was woken just before its cancellation
             return False
-        return _is_cleaning_up() or not self._shutdown.is_closing
+        return self._is_cleaning_up() or not self._shutdown.is_closing
 
     async def wait_for_lock_admission(self, kind: GrantKind, grace_period: float | None) -> None:
         """Wait until `admits_lock` is true. The caller must end this wait when the client is closed."""
@@ -65,11 +58,11 @@ class Admission:
             if grant is None:  # the client is closing, or the caller is cancelled
                 await anyio.sleep_forever()
             else:
-                await grant.wait_for_transition(_compute_cancellation_arrival(grant))
+                await grant.wait_for_transition(self._compute_cancellation_arrival(grant))
 
     def _find_pending_cancellation(self) -> GrantState | None:
         """Return a grant whose stop may still cancel the caller, or None."""
-        if _is_cleaning_up():
+        if self._is_cleaning_up():
             return None
 
         stopping = [outer for outer in current_blocks() if outer.stop_cancels_work]
@@ -78,9 +71,17 @@ class Admission:
             stopping.append(block.grant)
 
         for grant in stopping:
-            if not grant.has_ended and grant.now() < _compute_cancellation_arrival(grant):
+            if not grant.has_ended and grant.now() < self._compute_cancellation_arrival(grant):
                 return grant
         return None
+
+    def _is_cleaning_up(self) -> bool:
+        """Return whether a stop has cancelled a block around the caller, and that has had time to reach it."""
+        return any(outer.now() >= self._compute_cancellation_arrival(outer) for outer in current_blocks())
+
+    def _compute_cancellation_arrival(self, grant: GrantState) -> float:
+        """Return the time by which the stop of `grant` has cancelled the caller, if it ever does; inf while unknown."""
+        return grant.life.cancelled_by_stop_at + self._grants.backend.find_cancellation_delay()
 
     # `run`, `take` and `once_per`.
 
@@ -143,25 +144,9 @@ class Admission:
         assert self._shutdown.signal_block is not None, "only a signal ends the waits"
         if self._shutdown.signal_block.is_in_thread:
             raise SystemExit
-        if running_trio():  # only its nursery can cancel a task
-            raise _build_refusal(path)
-        log.warning("%s", _build_refusal(path))
-        raise anyio.get_cancelled_exc_class()
+        self._grants.backend.end_task(_build_refusal(path))
 
 
 def _build_refusal(path: str) -> ClientClosed:
     advice = "put this call, and its task group, inside the block of stop_on_signals"
     return ClientClosed(f"{path}: no more work, because {SHUTTING_DOWN}; {advice}", definite=True)
-
-
-def _is_cleaning_up() -> bool:
-    """Return whether a stop has cancelled a block around the caller, and that cancellation has had time to arrive."""
-    return any(outer.now() >= _compute_cancellation_arrival(outer) for outer in current_blocks())
-
-
-def _compute_cancellation_arrival(grant: GrantState) -> float:
-    """Return the time by which the stop of `grant` has cancelled the caller, if it ever does; inf if still unknown."""
-    is_asyncio_task = not running_trio() and not is_acting_for_thread()
-    if is_asyncio_task and not is_cancelled_by_asyncio():
-        return grant.life.cancelled_by_stop_at + MAX_CANCELLATION_DELAY
-    return grant.life.cancelled_by_stop_at

@@ -11,7 +11,6 @@ from typing import Any, Final, Protocol
 
 import anyio
 
-from coord_client._backends.on_asyncio.tasks import report_cancellations
 from coord_client._grants.grant import GrantState
 from coord_client._grants.life_cycle import CLEANUP_AFTER_STOP
 from coord_client._grants.messages import report_cut
@@ -56,7 +55,8 @@ class SignalShutdown:
         for session in sessions:
             session.require_own_loop()
         check_bytecode()
-        grant = GrantState("stop_on_signals", sessions[0].grants.backend.clock, deadline=inf, margin=0, grace_period=0)
+        self._backend = sessions[0].grants.backend
+        grant = GrantState("stop_on_signals", self._backend.clock, deadline=inf, margin=0, grace_period=0)
         self.block = SignalBlock(grant, holder, is_in_thread=interrupt_thread is not None)
         self._sessions = sessions
         self._interrupt_thread = interrupt_thread
@@ -184,7 +184,7 @@ class SignalShutdown:
         if self._interrupt_thread is not None:
             self._interrupt_thread()
         elif not self._has_interrupted:
-            report_cancellations(self._keep_cancellation)
+            self._backend.report_cancellations(self._keep_cancellation)
         if self._has_interrupted:
             self.block.grant.lose("the program is stopping")  # unlike a stop, a loss cancels the block repeatedly
         else:

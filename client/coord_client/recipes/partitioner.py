@@ -194,7 +194,8 @@ class Partitioner[Id: (int, str)]:
         """Run `work` under the partition's lock, until this call is cancelled."""
 
         async def work_and_keep(owned: Partition[Id]) -> None:
-            await keep_running(owned.path, partial(_call_after_leftovers, work, owned), owned.should_stop, owned.sleep)
+            call = partial(_call_after_leftovers, work, owned)
+            await keep_running(self._client.session.backend, owned.path, call, owned.should_stop, owned.sleep)
             if not owned.should_stop():
                 log.info("%s: the work has returned, and this worker keeps the partition", owned.path)
             await owned.wait_for_stop()

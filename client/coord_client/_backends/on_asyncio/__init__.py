@@ -26,7 +26,6 @@ two methods of the event loop, and reads in asyncio's callbacks who waits for th
     work            the index of the tasks and thread calls that a block has started, which knows the leftovers
     loop_hooks      fills these indexes
     own_task        gives each call of an application's function a task of its own
-    tasks           asyncio's own cancellation, for the rest of the client
     internals       the private names of asyncio
     anyio_threads   the private names of anyio
     checks          notices if one of those has changed

@@ -2,32 +2,39 @@
 
 import asyncio
 import sys
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
-from contextlib import ExitStack
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from contextvars import copy_context
 from functools import partial
 from math import inf
 from types import TracebackType
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 import anyio
 
 from coord_client._backends.on_asyncio.block import AsyncioBlock, find_asyncio_blocks
 from coord_client._backends.on_asyncio.checks import check_tasks_and_futures
+from coord_client._backends.on_asyncio.heirs import lasting_tasks
 from coord_client._backends.on_asyncio.internals import Task, find_waiters
 from coord_client._backends.on_asyncio.loop_hooks import get_hooks
 from coord_client._backends.on_asyncio.own_task import call_in_own_task
 from coord_client._backends.on_asyncio.work import WorkIndex
+from coord_client._grants.backend import Backend
 from coord_client._grants.block import Block
 from coord_client._grants.context import current_blocks, is_acting_for_thread, outside_of_blocks
 from coord_client._grants.grant import GrantState
 from coord_client._runtime.clock import Clock
+from coord_client._runtime.logs import log
+
+MAX_CANCELLATION_DELAY: Final = 1.0
+"""Seconds for a cancellation to reach the child tasks of a block. A `TaskGroup` cancels its tasks only after the `with`
+statements inside it have exited, which can take a few round trips."""
 
 _top_tasks: Final[set[Task]] = set()  # references to the running tasks, as asyncio keeps only weak ones
 
 
-class AsyncioBackend:
-    """`coord_client._grants.backend.Backend` on asyncio."""
+class AsyncioBackend(Backend):
+    """The event loop of one client on asyncio."""
 
     def __init__(self) -> None:
         self.clock = Clock(self._set_alarm)
@@ -45,8 +52,7 @@ class AsyncioBackend:
         self._alarm = None if time == inf else self._loop.call_at(time, self.clock.on_alarm, context=self._context)
 
     def find_effective_deadline(self) -> float:
-        task = asyncio.current_task(self._loop)
-        return -inf if task is not None and task.cancelling() else anyio.current_effective_deadline()
+        return -inf if self.is_task_cancelled() else anyio.current_effective_deadline()
 
     def new_shield(self, deadline: float) -> _Shield:
         return _Shield(self._scope_class(shield=True), self.clock, deadline)
@@ -78,8 +84,60 @@ class AsyncioBackend:
         task.add_done_callback(_top_tasks.discard)
         task.add_done_callback(lambda _: task.cancelled() and on_skipped())  # perhaps before its first step
 
+    def is_task_cancelled(self) -> bool:
+        task = asyncio.current_task(self._loop)
+        return task is not None and task.cancelling() > 0
+
     def are_all_tasks_cancelled(self) -> bool:
         return self._top_task is not None and self._top_task.cancelling() > 0
+
+    def uncancel_task(self) -> bool:
+        task = asyncio.current_task(self._loop)
+        if task is None or not task.cancelling():
+            return False
+        while task.uncancel():
+            pass
+        return True
+
+    async def sleep_uncancelled(self, seconds: float) -> None:
+        try:
+            await anyio.sleep(seconds)
+        except asyncio.CancelledError:
+            self.uncancel_task()
+
+    def find_cancellation_delay(self) -> float:
+        return 0.0 if is_acting_for_thread() or self.is_task_cancelled() else MAX_CANCELLATION_DELAY
+
+    def end_task(self, reason: Exception) -> NoReturn:
+        log.warning("%s", reason)
+        raise asyncio.CancelledError
+
+    def report_cancellations(self, report: Callable[[BaseException], object]) -> None:
+        def on_done(task: Task) -> None:
+            if task.cancelled():
+                try:
+                    task.result()
+                except asyncio.CancelledError as cancellation:
+                    report(cancellation)
+
+        for task in asyncio.all_tasks():
+            task.add_done_callback(on_done)
+
+    @contextmanager
+    def as_lasting_task(self) -> Iterator[None]:
+        task = asyncio.current_task()
+        lasting_tasks.add(task)
+        try:
+            yield
+        finally:
+            lasting_tasks.discard(task)
+
+    def spare_closing_task(self, grants: Iterable[GrantState]) -> None:
+        all_heirs = [block.heirs for block in find_asyncio_blocks(grants) if block.heirs is not None]
+        if all_heirs and (task := asyncio.current_task()) is not None:
+            closing_tasks = [task, *find_waiters(task)]
+            for heirs in all_heirs:
+                heirs.spare(closing_tasks)
 
     async def check_private_facts(self) -> None:
         if not self._is_for_threads:  # no code of the application runs in that loop

@@ -16,7 +16,7 @@ from enum import IntEnum, auto
 from typing import Final, cast
 
 from coord_client._backends.on_asyncio.heirs import Heirs, lasting_tasks
-from coord_client._backends.on_asyncio.internals import Task, find_waiters
+from coord_client._backends.on_asyncio.internals import Task
 from coord_client._backends.on_asyncio.work import WorkIndex
 from coord_client._grants.block import OVERDUE_AFTER, Block
 from coord_client._grants.grant import GrantState
@@ -209,12 +209,3 @@ class AsyncioBlock(Block):
 
 def find_asyncio_blocks(grants: Iterable[GrantState]) -> list[AsyncioBlock]:
     return [block for grant in grants for block in grant.open_blocks if isinstance(block, AsyncioBlock)]
-
-
-def spare_closing_task(grants: Iterable[GrantState]) -> None:
-    """Keep the loss of these grants from cancelling the running task, which closes their client, as their heir."""
-    all_heirs = [block.heirs for block in find_asyncio_blocks(grants) if block.heirs is not None]
-    if all_heirs and (task := asyncio.current_task()) is not None:
-        closing_tasks = [task, *find_waiters(task)]
-        for heirs in all_heirs:
-            heirs.spare(closing_tasks)

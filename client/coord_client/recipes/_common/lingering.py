@@ -5,7 +5,6 @@ from typing import Final
 
 import anyio
 
-from coord_client._backends.on_asyncio.tasks import sleep_uncancelled
 from coord_client._grants.grant import GrantState, min_margin
 from coord_client._grants.leftovers import wait_for_leftovers
 from coord_client._operations.base_client import BaseClient
@@ -43,7 +42,7 @@ def free_after_leftovers(
             with anyio.CancelScope(shield=True):
                 await wait_for_leftovers(
                     grant,
-                    sleep_uncancelled,
+                    session.backend.sleep_uncancelled,
                     is_pointless=lambda: session.is_closed,
                     is_safe=is_safe,
                     is_exiting=session.shutdown.is_exiting,

@@ -14,8 +14,7 @@ from typing import Any, Final, NamedTuple
 
 import anyio
 
-from coord_client._backends.on_asyncio.heirs import lasting_tasks
-from coord_client._backends.on_asyncio.tasks import is_cancelled_by_asyncio
+from coord_client._grants.backend import Backend
 from coord_client._grants.context import (
     act_inside_of,
     current_blocks,
@@ -25,7 +24,7 @@ from coord_client._grants.context import (
 )
 from coord_client._grants.grant import GrantKind, GrantState
 from coord_client._grants.handle import Grant
-from coord_client._runtime.event_loop import current_task, new_event
+from coord_client._runtime.event_loop import new_event
 from coord_client._runtime.logs import log
 from coord_client._runtime.retry import RETRY_PAUSE, TEMPORARY
 from coord_client._shutdown.client_shutdown import ClientShutdown
@@ -66,13 +65,12 @@ def require_async(path: str, work: object) -> None:
         )
 
 
-def is_own_cancellation(error: BaseException) -> bool:
+def is_own_cancellation(backend: Backend, error: BaseException) -> bool:
     """Return whether an error is the cancellation of the current task.
 
     On asyncio, awaiting a cancelled task raises that task's cancellation, which is only a failure of the work.
     """
-    is_cancelled = is_cancelled_by_asyncio() or anyio.current_effective_deadline() == -inf
-    return is_cancelled and not isinstance(error, Exception)
+    return backend.find_effective_deadline() == -inf and not isinstance(error, Exception)
 
 
 class LoggedFailure(Exception):
@@ -214,8 +212,7 @@ class Runner:
         act_inside_of(self.outer_grants)
         current_runner.set(self)
         self._shutdown.runners[self] = None
-        self.at_end.callback(lasting_tasks.discard, current_task())
-        lasting_tasks.add(current_task())
+        self.at_end.enter_context(self._backend.as_lasting_task())
         try:
             with self._scope, self.at_end:
                 for outer in self.outer_grants:
@@ -304,6 +301,7 @@ def is_only_loss(error: BaseException) -> bool:
 
 
 async def keep_running(
+    backend: Backend,
     path: str,
     function: Callable[[], Awaitable[object]],
     is_stopping: Callable[[], bool],
@@ -320,7 +318,7 @@ async def keep_running(
             await function()
             return
         except (Exception, anyio.get_cancelled_exc_class()) as error:
-            if is_own_cancellation(error):
+            if is_own_cancellation(backend, error):
                 raise
             if isinstance(error, LockLost) and find_ended_block() is not None:
                 return

@@ -139,7 +139,8 @@ class PeriodicJob[R](CheckedScope[R]):
             except LoggedFailure:
                 continue
             except (Exception, anyio.get_cancelled_exc_class()) as error:
-                if is_own_cancellation(error) or (isinstance(error, OperationTimeout) and not has_begun):
+                is_cancelled = is_own_cancellation(self._client.session.backend, error)
+                if is_cancelled or (isinstance(error, OperationTimeout) and not has_begun):
                     raise
                 if has_begun and is_only_loss(error) and find_ended_block() is None:
                     log.warning("%s: the run has failed with %r", self.path, error)  # its tick does not run again
