@@ -31,6 +31,7 @@ No module here imports trio or asyncio. In the order of reading:
 
     life_cycle   decides the phase of a grant, and explains the grant's times
     grant        `GrantState`: runs the life cycle on a timer, and cancels the block when that is due
+    work_record  all else that is known about the work under a grant
     block        `Block`, the interface to the code under a grant on trio, on asyncio or in a thread
     backend      `Backend`, the interface to the event loop, which opens blocks
     statement    the `with` statement, which opens and closes the blocks

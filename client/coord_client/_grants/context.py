@@ -53,7 +53,7 @@ task_holders: Final[dict[object, object]] = {}
 def enter_blocks(grants: Sequence[GrantState], entry: object) -> None:
     """Put the current context, and its later copies, inside the grants' blocks, until `leave_blocks(grants, entry)`."""
     for grant in grants:
-        grant.callers_in_block.add(entry)
+        grant.work.callers_in_block.add(entry)
     if grants:
         _blocks.set(current_blocks().inside(grants))
 
@@ -61,9 +61,9 @@ def enter_blocks(grants: Sequence[GrantState], entry: object) -> None:
 def leave_blocks(grants: Sequence[GrantState], entry: object) -> None:
     """Undo `enter_blocks`, from any context. Blocks may be left in any order."""
     for grant in grants:
-        if entry in grant.callers_in_block:
-            grant.had_ended_at_block_exit = grant.has_ended
-            grant.callers_in_block.discard(entry)
+        if entry in grant.work.callers_in_block:
+            grant.work.had_ended_at_block_exit = grant.has_ended
+            grant.work.callers_in_block.discard(entry)
         grant.life.outdate_readings()
     if grants:
         _blocks.set(_blocks.get().without(grants))
@@ -91,7 +91,7 @@ def current_blocks() -> Nesting:
     grants = _blocks.get()
     if not grants or grants.are_undisturbed():
         return grants
-    return Nesting([grant for grant in grants if grant.callers_in_block])
+    return Nesting([grant for grant in grants if grant.work.callers_in_block])
 
 
 def record_lock_request(path: str) -> None:
@@ -99,8 +99,8 @@ def record_lock_request(path: str) -> None:
     grants = _blocks.get()
     if path in grants.lock_paths:
         for grant in grants:
-            if grant.lock_path == path:
-                grant.leftovers.on_lock_requested()
+            if grant.work.lock_path == path:
+                grant.work.leftovers.on_lock_requested()
 
 
 def remember_acquired(grant: GrantState) -> None:
@@ -123,10 +123,10 @@ def find_ended_grant(grants: Nesting) -> GrantState | None:
     if grants.are_undisturbed():
         return None
     for grant in grants:
-        if grant.callers_in_block:  # the block is still open
+        if grant.work.callers_in_block:  # the block is still open
             if grant.has_ended:
                 return grant
-        elif grant.had_ended_at_block_exit:
+        elif grant.work.had_ended_at_block_exit:
             return grant
     return None
 

@@ -64,7 +64,7 @@ async def wait_for_leftovers(
     `is_safe` returns whether the servers are known to keep other holders out. `is_exiting` returns whether the client
     is being closed after a signal or an error, and its grace periods are over. `next_step` is for the log.
     """
-    leftovers = grant.leftovers
+    leftovers = grant.work.leftovers
     deadline = compute_linger_deadline(grant)
     warn_at = grant.now() + QUIET_LINGER
     is_lost = grant.loss_reason is not None

@@ -58,11 +58,11 @@ def report_interruption(error: BaseException, grants: Sequence[GrantState]) -> N
 def report_cut(grant: GrantState) -> None:
     """Log that stopping work is interrupted, unless the application has asked for it. Each grant is logged once."""
     was_told_to_stop = grant.life.grace_ends_at != inf
-    if not was_told_to_stop or grant.phase is GrantPhase.RELEASED or grant.has_reported_cut:
+    if not was_told_to_stop or grant.phase is GrantPhase.RELEASED or grant.work.has_reported_cut:
         return
     reason = _explain_cut(grant)
     if reason is not None:
-        grant.has_reported_cut = True
+        grant.work.has_reported_cut = True
         log.warning("graceful shutdown: cutting off the unfinished work on %s: %s", grant.subject, reason)
 
 
@@ -79,15 +79,15 @@ def _explain_cut(grant: GrantState) -> str | None:
     has_called_release = grant.stop_cancels_work
     if grant.has_chosen_grace_period or has_called_release:
         return None
-    if grant.has_ended or not grant.callers_in_block:  # a loss raises `LockLost`, and `acquire` has no block
+    if grant.has_ended or not grant.work.callers_in_block:  # a loss raises `LockLost`, and `acquire` has no block
         return None
     return "it has no grace period; pass a grace_period to let it finish, or 0 if it is safe to interrupt"
 
 
 def report_overdue(grant: GrantState) -> None:
     """Log that the block has not ended in time. Later calls do nothing."""
-    if not grant.has_reported_overdue:
-        grant.has_reported_overdue = True
+    if not grant.work.has_reported_overdue:
+        grant.work.has_reported_overdue = True
         log.error(
             "%s: its block has not ended in time after the loss (%s); unless this process was suspended, do not "
             "block the event loop, let cancellations pass, call check() in threads, and fence the block's writes",

@@ -50,7 +50,7 @@ class Nesting(tuple[GrantState, ...]):
 
     @cached_property
     def lock_paths(self) -> frozenset[str | None]:
-        return frozenset(grant.lock_path for grant in self)
+        return frozenset(grant.work.lock_path for grant in self)
 
     def are_undisturbed(self) -> bool:
         """Return whether each block is open, and has neither lost its grant nor been cancelled by a stop."""
@@ -87,7 +87,7 @@ class Nesting(tuple[GrantState, ...]):
             reading.depend_on(life.readings)
             limits[grant.clock] = min(limits.get(grant.clock, inf), life.lost_at)
             has_stop |= life.grace_ends_at != inf
-            if not grant.callers_in_block or life.is_cancelled_by_stop or grant.has_ended:
+            if not grant.work.callers_in_block or life.is_cancelled_by_stop or grant.has_ended:
                 return None
         self._latest = summary = _Summary(reading, limits, has_stop, outer)
         return summary

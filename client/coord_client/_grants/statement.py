@@ -35,7 +35,7 @@ class GrantStatement:
             enter_blocks(self._grants, self)
             for grant in self._grants:
                 block = open_block(self._backend, grant)
-                grant.leftovers = block.leftovers
+                grant.work.leftovers = block.leftovers
                 grant.add_block(block)
                 self._opened.append((grant, block))
         except BaseException as error:
@@ -49,8 +49,8 @@ class GrantStatement:
                 grant, block = self._opened.pop()
                 try:
                     if outcome is not None:
-                        if outcome is grant.earlier_error:  # the block has raised it again, so it is the work's error
-                            grant.earlier_error = None
+                        if outcome is grant.work.earlier_error:  # raised again, so it is the work's own error
+                            grant.work.earlier_error = None
                         report_interruption(outcome, [grant])
                     if grant.life.is_cancelled_by_stop:  # the cleanup of the block's tasks needs a valid grant too
                         await block.wait_for_cleanup()

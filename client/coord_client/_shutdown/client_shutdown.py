@@ -194,6 +194,6 @@ class ClientShutdown:
     def _find_other_open_block(self, own_blocks: Sequence[GrantState]) -> GrantState | None:
         """Return a valid grant whose block is open and not among `own_blocks`, or None."""
         for grant in self._held:
-            if grant.callers_in_block and not grant.has_ended and grant not in own_blocks:
+            if grant.work.callers_in_block and not grant.has_ended and grant not in own_blocks:
                 return grant
         return None

@@ -17,7 +17,7 @@ async def end_grants(shutdown: ClientShutdown, own_blocks: Sequence[GrantState])
     grants = shutdown.grants
     await _wait_for_lingering_grants(shutdown)  # their leftovers may still take further locks
 
-    in_blocks = [grant for grant in grants.held if grant.callers_in_block and grant not in own_blocks]
+    in_blocks = [grant for grant in grants.held if grant.work.callers_in_block and grant not in own_blocks]
     if in_blocks or grants.lingering:
         grants.is_draining = True
         grants.on_closed()
@@ -45,7 +45,8 @@ async def _wait_for_blocks(shutdown: ClientShutdown, grants: Sequence[GrantState
 
     async def wait(grant: GrantState, thread: threading.Thread | None, deadline: float) -> None:
         def is_over() -> bool:
-            return not grant.callers_in_block or (thread is not None and not thread.is_alive()) or shutdown.is_aborted
+            has_thread_died = thread is not None and not thread.is_alive()
+            return not grant.work.callers_in_block or has_thread_died or shutdown.is_aborted
 
         if thread is not None and warn_at < deadline and not await poll(is_over, warn_at):
             log.warning("%r: the close waits for the thread %s, which is in its block", grant, thread.name)

@@ -199,7 +199,7 @@ class SignalShutdown:
         """Log the overdue work that has begun with `acquire`. A grant's block reports its own interruption."""
         for session in self._sessions:
             for grant in session.grants.held:
-                if not grant.callers_in_block and not grant.remaining_grace_period:
+                if not grant.work.callers_in_block and not grant.remaining_grace_period:
                     report_cut(grant)
 
 

@@ -281,7 +281,7 @@ async def _call_after_leftovers[Id: (int, str)](
     work: Callable[[Partition[Id]], Awaitable[object]], owned: Partition[Id]
 ) -> None:
     """Call `work` once the leftovers of its previous call have ended. Unlike a leader, it keeps its grant meanwhile."""
-    leftovers = owned._grant.leftovers
+    leftovers = owned._grant.work.leftovers
     if leftovers.are_running():
         await wait_for_leftovers(owned._grant, owned.sleep, is_pointless=owned.should_stop, next_step="starting again")
         if owned.should_stop():

@@ -32,7 +32,7 @@ def get_hooks(loop: Any) -> LoopHooks:
 
 def _find_indexes(context: Context | None) -> list[WorkIndex]:
     """Return the indexes to which a new step belongs, the outermost first. None stands for the running code."""
-    all_leftovers = [grant.leftovers for grant in find_blocks_of_task(context)]
+    all_leftovers = [grant.work.leftovers for grant in find_blocks_of_task(context)]
     return [index for index in all_leftovers if isinstance(index, WorkIndex) and index.takes_steps]
 
 

@@ -18,7 +18,7 @@ time, and the code after the statement then finds the grant free."""
 
 def must_linger(client: BaseClient, grant: GrantState) -> bool:
     """Return whether the grant's block, which has just ended, has leftovers that the servers can still protect."""
-    return grant.leftovers.existed_at_end and not client.session.is_closed
+    return grant.work.leftovers.existed_at_end and not client.session.is_closed
 
 
 def free_after_leftovers(

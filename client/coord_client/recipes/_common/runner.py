@@ -187,7 +187,7 @@ class Runner:
 
     def on_thread_abandoned(self, grant: GrantState) -> None:
         """Delay the next call. Each call may leak a thread, so the pause doubles with each thread that still hangs."""
-        self._abandoned = [earlier for earlier in self._abandoned if earlier.callers_in_block]
+        self._abandoned = [earlier for earlier in self._abandoned if earlier.work.callers_in_block]
         self._backoff = FIRST_PAUSE
         for _ in self._abandoned:
             self._backoff = min(2 * self._backoff, MAX_PAUSE)

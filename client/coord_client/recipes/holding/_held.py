@@ -70,7 +70,7 @@ class Held(Grant):
             margin=max(margin, min_margin(session.timeout)),
             grace_period=grace_period,
         )
-        state.lock_path = contender.lock_path
+        state.work.lock_path = contender.lock_path
         super().__init__(contender.token, Fence(contender.path, contender.version), state)
         self.path: str = path
         """Path of the lock."""

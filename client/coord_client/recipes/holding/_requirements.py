@@ -53,18 +53,18 @@ def require_free_permit(client: BaseClient, path: str, permits: int = 1, timeout
         return
     if permits not in (1, UNLIMITED):
         latest_znode, latest = next(reversed(znodes.items()))
-        max_open_blocks = len(znodes) if latest.callers_in_block else len(znodes) - 1
+        max_open_blocks = len(znodes) if latest.work.callers_in_block else len(znodes) - 1
         if max_open_blocks < permits and parse_permits(latest_znode) == permits:
             return  # a further permit of the same semaphore, which needs no search of the caller's earlier permits
 
     grants = client.session.grants.find_held(path, holder)
     waits_forever = timeout in (None, inf)
-    held_znodes = [znode for znode, grant in grants.items() if waits_forever or grant.callers_in_block]
+    held_znodes = [znode for znode, grant in grants.items() if waits_forever or grant.work.callers_in_block]
     if not held_znodes:
         return
 
     wants_to_read = permits == UNLIMITED
-    open_blocks = sum(1 for grant in grants.values() if grant.callers_in_block)
+    open_blocks = sum(1 for grant in grants.values() if grant.work.callers_in_block)
     holds_all_permits = permits == 1 or open_blocks >= permits
     holds_other_kind = parse_permits(held_znodes[0]) != permits
     if wants_to_read or holds_all_permits or holds_other_kind:

@@ -1,0 +1,29 @@
+"""`WorkRecord`: what the client has learned about the work under a grant. No phase or time depends on it."""
+
+from dataclasses import dataclass, field
+
+from coord_client._grants.block import NO_LEFTOVERS, Leftovers
+
+
+@dataclass(slots=True)
+class WorkRecord:
+    lock_path: str | None = None
+    """Path of the lock's queue; None for an item."""
+    earlier_error: BaseException | None = None
+    """Error of the `except` clause in which the grant was acquired. That is no error of its work."""
+
+    # The block.
+    callers_in_block: set[object] = field(default_factory=set)
+    """One token for each task or thread in the grant's block. Its writes are checked until this set is empty."""
+    had_ended_at_block_exit: bool = False
+    """Whether the grant had already ended when its block was left."""
+    leftovers: Leftovers = NO_LEFTOVERS
+    """The leftovers of the `with` statement's block, which outlive that block."""
+
+    # What the work and the log have been told.
+    is_stop_known: bool = False
+    """Whether `should_stop` or `wait_for_stop` has told the work of a stop, so that it may return unfinished."""
+    has_missed_cancellation: bool = False
+    """Whether the work is a thread that has returned without a call that could deliver its cancellation."""
+    has_reported_cut: bool = False
+    has_reported_overdue: bool = False
