@@ -1,5 +1,6 @@
 """Tests of the ticks that a worker catches up, passes over, or must not repeat."""
 
+import re
 from contextlib import suppress
 from datetime import timedelta
 from functools import partial
@@ -130,6 +131,19 @@ async def test_wait_behind_a_lock_hides_no_tick_of_an_earlier_outage(caplog):
             await trio.sleep(10)
 
     assert any("02:30:10" in message for message in caplog.messages)
+
+
+async def test_ticks_behind_a_lock_are_not_blamed_on_an_earlier_outage(caplog):
+    async with world_at(TICK - SECOND) as (world, client), trio.open_nursery() as tasks:
+        standby = await world.connect()
+        await call(client, "*/10 * * * * *", wait=True)
+        await trio.sleep(35)
+        async with client.lock(f"{PATH}/lock"):
+            tasks.start_soon(partial(call, standby, "*/10 * * * * *", wait=True))
+            await trio.sleep(30)
+
+    named = [re.findall(r"02:3\d:\d\d", message) for message in caplog.messages]
+    assert named == [["02:30:30"], ["02:30:40"], ["02:30:50"], ["02:30:10", "02:30:20"]]
 
 
 async def test_tick_past_max_late_is_skipped_with_one_warning(caplog):
