@@ -165,6 +165,19 @@ async def test_tick_past_max_late_is_skipped_with_one_warning(caplog):
     assert [TICK.isoformat() in message for message in caplog.messages] == [True]
 
 
+async def test_tick_past_max_late_gets_one_warning_after_a_wait_for_an_earlier_tick(caplog):
+    async with world_at(TICK - SECOND) as (world, client), trio.open_nursery() as tasks:
+        standby = await world.connect()
+        await call(client, "*/5 * * * *", wait=True)
+        async with client.lock(f"{PATH}/lock"):
+            tasks.start_soon(partial(call, standby, "*/5 * * * *", wait=True, max_late=30))
+            await trio.sleep(302)
+            await world.jump_clock(340 * SECOND)
+            await trio.sleep(150)
+
+    assert [sum(tick in message for message in caplog.messages) for tick in ("02:35:00", "02:40:00")] == [1, 1]
+
+
 async def test_caller_behind_a_run_gives_up_at_max_late_and_force_ignores_it():
     async with world_at(TICK - SECOND) as (world, client):
         async with client.lock(f"{PATH}/lock"):
