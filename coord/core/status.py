@@ -75,7 +75,7 @@ class EventKind(_Word):
     QUORUM_LOST = "quorum-lost"
 
     HAND_OVER = "hand-over"
-    """A leadership transfer that began or failed."""
+    """A leadership transfer that began, turned to another member, or failed."""
 
     MEMBER_LOST = "member-lost"
     MEMBER_BACK = "member-back"

@@ -1,4 +1,4 @@
-"""`Backend`: what grants need from an event loop beyond anyio. `coord_client._backends` implements it."""
+"""`Backend`: what the client needs from an event loop beyond anyio. `coord_client._backends` implements it."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
@@ -41,8 +41,7 @@ class Backend(ABC):
     def start_top_task(self, run: Callable[[], Coroutine[Any, Any, None]], on_skipped: Callable[[], object]) -> None:
         """Start the client's top-level task outside all cancel scopes. Call `on_skipped` if it may not have run."""
 
-    # The remaining methods matter only where a task is an object that other code can await and cancel.
-    # Their defaults are right for trio, where only scopes cancel, and no task outlives its nursery.
+    # Only asyncio overrides the remaining methods. On trio, only scopes cancel, and no task outlives its nursery.
 
     def call_in_task(self, function: Callable[[], object]) -> None:
         """Call `function` at a place where it may start tasks, even if the caller is a timer."""
@@ -84,7 +83,7 @@ class Backend(ABC):
         return nullcontext()
 
     def spare_closing_task(self, grants: Iterable[GrantState]) -> None:  # noqa: B027
-        """Keep the loss of these grants from cancelling the running task, which closes their client, as their heir."""
+        """Keep the loss of these grants from cancelling the running task, which closes their client."""
 
     async def check_private_facts(self) -> None:  # noqa: B027
         """Log each protection that this release of the event loop's library breaks."""

@@ -99,7 +99,8 @@ class DiskStalled(msgspec.Struct, frozen=True, gc=False):
 
 class TransferStarted(msgspec.Struct, frozen=True, gc=False):
     """This leader accepts no more proposals, and transfers the leadership to `target` as soon as that member's log is
-    up-to-date. A transfer that turns to further successors has one such event for each."""
+    up-to-date. A transfer that turns to further successors has one such event for each, and any of them may take
+    over."""
 
     term: Term
     target: MemberId
