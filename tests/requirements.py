@@ -91,7 +91,7 @@ REQUIREMENTS: Final = {
     ),
     "prometheus": Requirement("apt-get install prometheus", ("prometheus", "promtool")),
     "ps": Requirement("apt-get install procps", ("ps",)),
-    "redis": Requirement(  # only `.ci/long` installs it
+    "redis": Requirement(
         "apt-get install redis-server && uv sync --group ci", ("redis-cli", "redis-server"), modules=("redis",)
     ),
     "rsync": Requirement("apt-get install rsync", ("rsync",)),

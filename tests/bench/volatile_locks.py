@@ -1,18 +1,14 @@
 """The locks of PostgreSQL and Redis, as applications use them. They wait for no disk and no replica."""
 
-import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from queue import SimpleQueue
-from tempfile import TemporaryDirectory
 from typing import Final
 
-from coord.testing.local.ports import LOOPBACK, free_ports
 from tests.bench import postgresql
-from tests.bench.ensembles import START_TIMEOUT
 from tests.bench.machine import require, require_module
 from tests.bench.places import Place
-from tests.waiting import wait_until
+from tests.redis_server import running_redis
 
 LockAt = Callable[[str], AbstractContextManager[object]]
 
@@ -48,17 +44,5 @@ def redis_locks() -> Iterator[LockAt]:
     require_module("redis", "redis")
     import redis
 
-    [port] = free_ports(1)
-    command = ["redis-server", "--bind", LOOPBACK, "--port", str(port)]
-    probe = ["redis-cli", "-h", LOOPBACK, "-p", str(port), "ping"]
-    with TemporaryDirectory() as home, subprocess.Popen(command, cwd=home, stdout=subprocess.DEVNULL) as server:
-        try:
-            wait_until(
-                lambda: subprocess.run(probe, capture_output=True, check=False).returncode == 0,
-                "Redis is ready",
-                timeout=START_TIMEOUT,
-            )
-            with redis.Redis(LOOPBACK, port) as client:
-                yield lambda name: client.lock(name, timeout=REDIS_TTL)
-        finally:
-            server.kill()
+    with running_redis() as url, redis.Redis.from_url(url) as client:
+        yield lambda name: client.lock(name, timeout=REDIS_TTL)

@@ -11,8 +11,6 @@ from contextlib import closing, contextmanager
 from http.client import HTTPConnection
 from pathlib import Path
 
-import pytest
-
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.servers import wait_while_running
 
@@ -49,12 +47,3 @@ def get_status(listener: socket.socket, path: str) -> int:
     with closing(HTTPConnection(host, port, timeout=TEST_TIMEOUT)) as connection:
         connection.request("GET", path)
         return connection.getresponse().status
-
-
-def configure_broker(monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Let Celery use a new directory as its broker, and return the directory."""
-    monkeypatch.setenv("CELERY_CONFIG_MODULE", "celeryconfig")
-    options = {"data_folder_in": "broker", "data_folder_out": "broker", "polling_interval": 0.05}
-    Path("broker").mkdir()
-    Path("celeryconfig.py").write_text(f"broker_url = 'filesystem://'\nbroker_transport_options = {options}\n")
-    return Path("broker")

@@ -20,7 +20,7 @@ import pytest
 from coord.testing.local.ports import free_ports
 from coord_client.sync import Client, connect
 from tests.e2e.clusters import TEST_TIMEOUT
-from tests.e2e.frameworks import EXAMPLES, configure_broker, get_status, post, running
+from tests.e2e.frameworks import EXAMPLES, get_status, post, running
 from tests.postgresql import running_postgresql
 from tests.servers import coord_command, wait_while_running
 from tests.servers import serving as serving_coord
@@ -175,29 +175,25 @@ def test_fastapi_is_alive_in_an_outage_but_not_after_a_fatal_error(
             until(lambda: get_status(listener, "/healthz") == 503)
 
 
-@pytest.fixture
-def broker(monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Directory that Celery uses as its broker."""
-    return configure_broker(monkeypatch)
-
-
-def test_celery_workers_write_each_report_once(client: Client, broker: Path) -> None:
+@pytest.mark.needs("ci group", "redis")
+def test_celery_workers_write_each_report_once(client: Client, celery_broker: str) -> None:
     sending = "from celery_tasks import write_report\nfor day in ('mon', 'mon', 'tue'): write_report.delay(day)"
     subprocess.run([sys.executable, "-c", sending], check=True)
 
-    # Killed: with this broker, an orderly shutdown takes six seconds.
+    # Killed: an orderly shutdown takes seconds.
     with running("celery -A celery_tasks worker --pool prefork -c 2 -l INFO", stop=signal.SIGKILL) as until:
         until(lambda: Path("log").read_text().count("succeeded") == 3)
 
     assert sorted(client.get_children("/reports")) == ["mon", "tue"]
 
 
-def test_elected_celery_beat_sends_tasks(client: Client, broker: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.needs("ci group", "redis")
+def test_elected_celery_beat_sends_tasks(client: Client, celery_broker: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("INTERVAL", "0.2")
     beat = shlex.join([sys.executable, "-m", "celery", "-A", "celery_beat", "beat"])
 
     with running(f"coord elect /services/beat -- {beat}") as until:
-        until(lambda: any(broker.glob("*.msg")))
+        until(lambda: int(subprocess.check_output(["redis-cli", "-u", celery_broker, "llen", "celery"])) > 0)
         assert client.lock("/services/beat").holders() != []
 
 

@@ -25,7 +25,7 @@ from coord.admin import Admin
 from coord_client.sync import Client, connect
 from tests.docs.reader import LEASES_GUIDE, examples_in, run, shell_blocks, shell_environment
 from tests.e2e.clusters import TEST_TIMEOUT
-from tests.e2e.frameworks import EXAMPLES, configure_broker, post, running
+from tests.e2e.frameworks import EXAMPLES, post, running
 from tests.e2e.kazoo_clients import client_of
 from tests.waiting import wait_until
 
@@ -151,8 +151,9 @@ def restart_from_snapshots(cluster: Cluster) -> None:
     cluster.start()
 
 
-@pytest.mark.needs("ci group")
+@pytest.mark.needs("ci group", "redis")
 @pytest.mark.timeout(180)
+@pytest.mark.usefixtures("celery_broker")
 def test_four_jobs_survive_a_leader_kill_and_a_restart_from_snapshots(
     coord_cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -160,7 +161,6 @@ def test_four_jobs_survive_a_leader_kill_and_a_restart_from_snapshots(
     monkeypatch.setenv("COORD_SERVERS", coord_cluster.servers)
     monkeypatch.setenv("PYTHONPATH", str(EXAMPLES), prepend=os.pathsep)
     monkeypatch.delenv("PYTHONDONTWRITEBYTECODE", raising=False)  # compiling the frameworks takes seconds
-    configure_broker(monkeypatch)
 
     with connect() as client, pipeline(client), reboots(client), reservation(), celery_task(client):
         restart_from_snapshots(coord_cluster)
@@ -171,6 +171,7 @@ CRASHING_TASKS = """
 import functools, logging, os, celery_tasks
 from celery_tasks import Create, app
 logging.getLogger("celery.worker.request").disabled = True  # it would log the crash with a traceback
+app.conf.task_annotations = {"*": {"retry_backoff_max": 1}}  # a random pause could outlast the test
 def create(*arguments):
     if not os.path.exists("crashed"):
         os.mkdir("crashed")
@@ -181,7 +182,8 @@ celery_tasks.connect = functools.partial(celery_tasks.connect, session_timeout=3
 """
 
 
-@pytest.mark.needs("ci group")
+@pytest.mark.needs("ci group", "redis")
+@pytest.mark.usefixtures("celery_broker")
 def test_celery_task_without_its_lease_is_retried_and_blocks_no_worker(
     coord_address: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -192,7 +194,6 @@ def test_celery_task_without_its_lease_is_retried_and_blocks_no_worker(
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("COORD_SERVERS", coord_address)
     monkeypatch.setenv("PYTHONPATH", str(EXAMPLES), prepend=os.pathsep)
-    configure_broker(monkeypatch)
     with connect() as client:
         first = call_producer("print(enqueue_export(8))")
         client.lock("/locks/exports/8").lease(first).release()
