@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from coord_protocol.address import Address
-from coord_protocol.errors import Code
+from coord_protocol.errors import Code, FrameTooLarge
 from coord_protocol.frames import REPLY_HEADER, REQUEST_HEADER, FrameSplitter, frame
 from coord_protocol.records import Stat
 from coord_protocol.requests import (
@@ -125,7 +125,7 @@ def serve(server: TinyServer, listener: socket.socket, stop: socket.socket) -> N
                 if server.has_closed:
                     server.has_closed = False
                     raise EOFError
-            except OSError, EOFError:
+            except OSError, EOFError, FrameTooLarge:  # the last from a member of another test, which dials an old port
                 del splitters[each]
                 each.close()
     for each in splitters:
