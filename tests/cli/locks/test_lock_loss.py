@@ -9,6 +9,7 @@ import logging
 import os
 import signal
 import subprocess
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -155,6 +156,32 @@ def test_lock_survives_election_of_servers(coord_cluster: Cluster, tmp_path: Pat
         first.process.terminate()
 
         assert first.process.wait(TEST_TIMEOUT) == 128 + signal.SIGTERM
+
+
+GRANT_THAT_RUNS_OUT = """
+import sys, time, trio
+from coord.cli.locks.guarded_command import GuardedCommand
+
+MARGIN = 20
+
+def remaining():
+    left = deadline - time.monotonic()
+    return left if left > MARGIN else 0
+
+with GuardedCommand.start_guard(["sh", "-c", sys.argv[1]], is_interactive=False) as guarded:
+    deadline = time.monotonic() + MARGIN + 1
+    print(trio.run(lambda: guarded.run({}, remaining, kill_after=MARGIN, margin=MARGIN)).exit_code)
+"""
+
+
+@pytest.mark.ci
+def test_command_keeps_its_time_to_stop_if_the_grant_runs_out_before_its_cancellation_arrives() -> None:
+    """On a busy machine, the task that renews the guard's deadline may be the first to see that the time is over."""
+    script = "trap 'sleep 0.3; exit 7' TERM; sleep 1000 & wait"
+
+    output = subprocess.check_output([sys.executable, "-c", GRANT_THAT_RUNS_OUT, script], timeout=TEST_TIMEOUT)
+
+    assert int(output) == 7
 
 
 @pytest.mark.slow
