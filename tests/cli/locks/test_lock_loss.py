@@ -158,30 +158,39 @@ def test_lock_survives_election_of_servers(coord_cluster: Cluster, tmp_path: Pat
         assert first.process.wait(TEST_TIMEOUT) == 128 + signal.SIGTERM
 
 
-GRANT_THAT_RUNS_OUT = """
-import sys, time, trio
+LOSS_DURING_STOP = """
+import functools, os, sys, time, trio
 from coord.cli.locks.guarded_command import GuardedCommand
 
-MARGIN = 20
+margin, left_at_loss = map(float, sys.argv[1:])
+get_deadline = functools.cache(lambda: time.monotonic() + margin + 3)
 
 def remaining():
-    left = deadline - time.monotonic()
-    return left if left > MARGIN else 0
+    if not os.path.exists("started"):
+        return margin + 3
+    left = get_deadline() - time.monotonic()
+    return left if left > left_at_loss else 0
 
-with GuardedCommand.start_guard(["sh", "-c", sys.argv[1]], is_interactive=False) as guarded:
-    deadline = time.monotonic() + MARGIN + 1
-    print(trio.run(lambda: guarded.run({}, remaining, kill_after=MARGIN, margin=MARGIN)).exit_code)
+with GuardedCommand.start_guard(["sh", "-c", "trap '' TERM; : > started; sleep 1000"], is_interactive=False) as guarded:
+    trio.run(lambda: guarded.run({}, remaining, kill_after=margin, margin=margin))
+    print(get_deadline() - time.monotonic())
 """
 
 
+def measure_time_left_at_kill(directory: Path, *, margin: float, left_at_loss: float) -> float:
+    """Lose the grant of a command that ignores SIGTERM. The task that renews the guard's deadline sees that first."""
+    command = [sys.executable, "-c", LOSS_DURING_STOP, str(margin), str(left_at_loss)]
+    return float(subprocess.check_output(command, cwd=directory, timeout=TEST_TIMEOUT))
+
+
 @pytest.mark.ci
-def test_command_keeps_its_time_to_stop_if_the_grant_runs_out_before_its_cancellation_arrives() -> None:
-    """On a busy machine, the task that renews the guard's deadline may be the first to see that the time is over."""
-    script = "trap 'sleep 0.3; exit 7' TERM; sleep 1000 & wait"
+def test_command_keeps_its_time_to_stop_if_its_grant_runs_out(tmp_path: Path) -> None:
+    assert measure_time_left_at_kill(tmp_path, margin=1, left_at_loss=1) < 0.5
 
-    output = subprocess.check_output([sys.executable, "-c", GRANT_THAT_RUNS_OUT, script], timeout=TEST_TIMEOUT)
 
-    assert int(output) == 7
+@pytest.mark.ci
+def test_revocation_kills_a_command_that_is_being_stopped(tmp_path: Path) -> None:
+    assert measure_time_left_at_kill(tmp_path, margin=15, left_at_loss=14.5) > 1
 
 
 @pytest.mark.slow
