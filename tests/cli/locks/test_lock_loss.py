@@ -162,35 +162,45 @@ LOSS_DURING_STOP = """
 import functools, os, sys, time, trio
 from coord.cli.locks.guarded_command import GuardedCommand
 
-margin, left_at_loss = map(float, sys.argv[1:])
+margin, left_at_loss = map(float, sys.argv[1:3])
+scope = trio.CancelScope()
 get_deadline = functools.cache(lambda: time.monotonic() + margin + 3)
 
 def remaining():
     if not os.path.exists("started"):
-        return margin + 3
+        return margin + 10
     left = get_deadline() - time.monotonic()
+    if left <= left_at_loss and sys.argv[3] == "cancellation":
+        scope.cancel()
+        return left
     return left if left > left_at_loss else 0
 
+async def main():
+    with scope:
+        await guarded.run({}, remaining, kill_after=margin, margin=margin)
+
 with GuardedCommand.start_guard(["sh", "-c", "trap '' TERM; : > started; sleep 1000"], is_interactive=False) as guarded:
-    trio.run(lambda: guarded.run({}, remaining, kill_after=margin, margin=margin))
+    trio.run(main)
     print(get_deadline() - time.monotonic())
 """
 
 
-def measure_time_left_at_kill(directory: Path, *, margin: float, left_at_loss: float) -> float:
-    """Lose the grant of a command that ignores SIGTERM. The task that renews the guard's deadline sees that first."""
-    command = [sys.executable, "-c", LOSS_DURING_STOP, str(margin), str(left_at_loss)]
+def measure_time_left_at_kill(directory: Path, first_sign: str, *, margin: float, left_at_loss: float) -> float:
+    """Lose the grant of a command that ignores SIGTERM. Return the seconds from its end to the deadline."""
+    command = [sys.executable, "-c", LOSS_DURING_STOP, str(margin), str(left_at_loss), first_sign]
     return float(subprocess.check_output(command, cwd=directory, timeout=TEST_TIMEOUT))
 
 
 @pytest.mark.ci
-def test_command_keeps_its_time_to_stop_if_its_grant_runs_out(tmp_path: Path) -> None:
-    assert measure_time_left_at_kill(tmp_path, margin=1, left_at_loss=1) < 0.5
+@pytest.mark.parametrize("first_sign", ["no time remains", "cancellation"])
+def test_command_keeps_its_time_to_stop_if_its_grant_runs_out(first_sign: str, tmp_path: Path) -> None:
+    assert measure_time_left_at_kill(tmp_path, first_sign, margin=1, left_at_loss=1) < 0.5
 
 
 @pytest.mark.ci
-def test_revocation_kills_a_command_that_is_being_stopped(tmp_path: Path) -> None:
-    assert measure_time_left_at_kill(tmp_path, margin=15, left_at_loss=14.5) > 1
+@pytest.mark.parametrize("first_sign", ["no time remains", "cancellation"])
+def test_revocation_kills_a_command_that_is_being_stopped(first_sign: str, tmp_path: Path) -> None:
+    assert measure_time_left_at_kill(tmp_path, first_sign, margin=15, left_at_loss=14.5) > 1
 
 
 @pytest.mark.slow
