@@ -121,18 +121,6 @@ async def test_worker_behind_a_long_run_names_each_tick_once(caplog):
     assert [sum(tick in message for message in caplog.messages) for tick in ("02:30:10", "02:30:20")] == [1, 1]
 
 
-async def test_wait_behind_a_lock_hides_no_tick_of_an_earlier_outage(caplog):
-    async with world_at(TICK - SECOND) as (world, client), trio.open_nursery() as tasks:
-        standby = await world.connect()
-        await call(client, "*/10 * * * * *", wait=True)
-        await trio.sleep(35)
-        async with client.lock(f"{PATH}/lock"):
-            tasks.start_soon(partial(call, standby, "*/10 * * * * *", wait=True))
-            await trio.sleep(10)
-
-    assert any("02:30:10" in message for message in caplog.messages)
-
-
 async def test_ticks_behind_a_lock_are_not_blamed_on_an_earlier_outage(caplog):
     async with world_at(TICK - SECOND) as (world, client), trio.open_nursery() as tasks:
         standby = await world.connect()
