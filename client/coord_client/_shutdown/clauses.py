@@ -2,6 +2,7 @@
 
 import dis
 from bisect import bisect_right
+from collections.abc import Callable
 from contextlib import suppress
 from traceback import walk_stack
 from types import TracebackType
@@ -13,6 +14,8 @@ _WITHOUT_SUCCESSOR: Final = frozenset(
 """Operations after which the next instruction does not run."""
 
 _END_OF_HANDLING: Final = "POP_EXCEPT"
+_ENDS: Final = frozenset({_END_OF_HANDLING, "RAISE_VARARGS", "RERAISE"})
+"""Operations that can end a clause."""
 
 
 class Clauses:
@@ -30,6 +33,10 @@ class Clauses:
         """Return whether the point is in a `finally` clause, the exit of a `with`, or an `except` that must raise."""
         operations = self._find_reachable_operations(self._position)
         return "RERAISE" in operations or ("RAISE_VARARGS" in operations and _END_OF_HANDLING not in operations)
+
+    def has_end(self) -> bool:
+        """Return whether the reader finds a way from the point to the end of its clause."""
+        return not _ENDS.isdisjoint(self._find_reachable_operations(self._position))
 
     def may_catch(self, error: BaseException) -> bool:
         """Return whether an `except` clause or a `suppress` that the exception has passed may catch `error`."""
@@ -67,30 +74,53 @@ class Clauses:
         return []
 
     def _find_reachable_operations(self, start: int, error: BaseException | None = None) -> set[str]:
-        """Return the operations that can run from `start` on, unless a further exception occurs.
+        """Return the operations that can run from `start` on. A further exception counts only if it must end a loop.
 
         The clauses that cannot match `error` are skipped.
         """
-        reached: set[int] = set()
-        pending = [start]
-        while pending:
-            position = pending.pop()
-            if position in reached or position == len(self._instructions):
-                continue
-            reached.add(position)
-            instruction = self._instructions[position]
-            if instruction.argrepr == "INTRINSIC_PREP_RERAISE_STAR":
-                return {_END_OF_HANDLING}  # the normal end of an `except*` clause, although a `RERAISE` follows
 
-            if instruction.opname == "CHECK_EXC_MATCH" and error is not None and not self._may_match(position, error):
-                jump = next(later for later in self._instructions[position:] if later.opcode in dis.hasjrel)
-                pending.append(self._find_position(jump.argval))
-                continue
-            if instruction.opcode in dis.hasjrel:
-                pending.append(self._find_position(instruction.argval))
-            if instruction.opname not in _WITHOUT_SUCCESSOR:
-                pending.append(position + 1)
-        return {self._instructions[position].opname for position in reached}
+        def list_successors(position: int) -> list[int]:
+            is_loop = self._instructions[position].opname == "JUMP_BACKWARD"
+            return self._list_successors(position, error) + (self._list_loop_exits(position) if is_loop else [])
+
+        instructions = [self._instructions[position] for position in _walk(start, list_successors)]
+        if any(instruction.argrepr == "INTRINSIC_PREP_RERAISE_STAR" for instruction in instructions):
+            return {_END_OF_HANDLING}  # the normal end of an `except*` clause, although a `RERAISE` follows
+        return {instruction.opname for instruction in instructions}
+
+    def _list_successors(self, position: int, error: BaseException | None = None) -> list[int]:
+        instruction = self._instructions[position]
+        if instruction.opname == "CHECK_EXC_MATCH" and error is not None and not self._may_match(position, error):
+            jump = next(later for later in self._instructions[position:] if later.opcode in dis.hasjrel)
+            return [self._find_position(jump.argval)]
+
+        has_next = instruction.opname not in _WITHOUT_SUCCESSOR and position + 1 < len(self._instructions)
+        successors = [position + 1] if has_next else []
+        if instruction.opcode in dis.hasjrel:
+            successors.append(self._find_position(instruction.argval))
+        if instruction.opname == "GET_ANEXT":  # only the exception table leads out of an `async for`
+            successors.append(self._list_handlers(position)[0])
+        return successors
+
+    def _list_loop_exits(self, jump: int) -> list[int]:
+        """If only an exception ends a loop, return the positions after the `except` clauses that may catch it."""
+
+        def list_within_clause(position: int) -> list[int]:
+            return [] if self._instructions[position].opname == _END_OF_HANDLING else self._list_successors(position)
+
+        loop = _walk(jump, self._list_successors)
+        if any(self._instructions[position].opname in ("RERAISE", "RETURN_VALUE") for position in loop):
+            return []
+        clauses = set(filter(None, map(self._find_inner_clause, loop)))
+        reached = {position for clause in clauses for position in _walk(clause, list_within_clause)}
+        return [position + 1 for position in reached if self._instructions[position].opname == _END_OF_HANDLING]
+
+    def _find_inner_clause(self, position: int) -> int | None:
+        """Return the handler of the innermost `try` or `with` around a position, unless a running clause is nearer."""
+        for handler in self._list_handlers(position):
+            if self._instructions[handler].opname in ("PUSH_EXC_INFO", "COPY"):  # `COPY` begins a clause's own cleanup
+                return handler if self._instructions[handler].opname == "PUSH_EXC_INFO" else None
+        return None
 
     def _may_match(self, check: int, error: BaseException) -> bool:
         """Return False only if the clause names global classes, and `error` is an instance of none of them."""
@@ -111,3 +141,14 @@ class Clauses:
             return isinstance(error, tuple(classes))
         except TypeError:
             return True
+
+
+def _walk(start: int, list_successors: Callable[[int], list[int]]) -> set[int]:
+    """Return the positions that can be reached from `start`, including itself."""
+    reached: set[int] = set()
+    pending = [start]
+    while pending:
+        if (position := pending.pop()) not in reached:
+            reached.add(position)
+            pending += list_successors(position)
+    return reached

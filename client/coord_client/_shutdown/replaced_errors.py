@@ -76,7 +76,10 @@ def _read_clauses(error: BaseException, calls: Sequence[TracebackType]) -> Repla
 
     for position in reversed(range(len(calls))):
         if calls[position].tb_frame is handling_frame:
-            is_passing = Clauses(calls[position]).ends_by_raising()
+            clauses = Clauses(calls[position])
+            if not clauses.has_end():
+                return ReplacedError(error, is_passing=True, is_uncaught=False)  # so that it is logged
+            is_passing = clauses.ends_by_raising()
             outer_calls = filter(_is_in_application, calls[: position + 1])
             is_uncaught = is_passing and not any(Clauses(call).may_catch(raised) for call in outer_calls)
             return ReplacedError(error, is_passing, is_uncaught)
