@@ -6,14 +6,17 @@ the main task at its next checkpoint. The innermost function on the stack that h
 
 All async functions of the client are protected, because any of them can begin a task or be called by the application.
 That costs nothing at run time. Plain functions are not: a loop around `check` may never reach a checkpoint.
+A module that loads after the first `connect`, as with lazy imports, is protected as soon as it has run.
 """
 
 import inspect
 import signal
 import sys
 import threading
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from copy import copy
 from functools import cache
+from importlib.machinery import ModuleSpec
 from types import CodeType, FunctionType, ModuleType, SimpleNamespace
 
 from coord_client._runtime.event_loop import running_trio
@@ -46,10 +49,35 @@ def _protect_functions(trio: ModuleType) -> None:
     # Not a decorator on each function: trio is optional, and may be imported after the client.
     for name, module in sys.modules.copy().items():
         if _is_own(name):
-            for function in _find_functions(module, name):
-                for code in _find_async_code(function.__code__):
-                    trio.lowlevel.enable_ki_protection(SimpleNamespace(__code__=code))  # trio uses only the code
-    trio.lowlevel.disable_ki_protection(call_interruptibly)
+            _protect_module(trio, module)
+    sys.meta_path.insert(0, _LateModules(trio))
+
+
+def _protect_module(trio: ModuleType, module: ModuleType) -> None:
+    for function in _find_functions(module, module.__name__):
+        for code in _find_async_code(function.__code__):
+            trio.lowlevel.enable_ki_protection(SimpleNamespace(__code__=code))  # trio uses only the code
+    trio.lowlevel.disable_ki_protection(call_interruptibly)  # the module may have imported it
+
+
+class _LateModules:
+    """An import hook that lets the other finders load the client's modules, and then protects them."""
+
+    def __init__(self, trio: ModuleType) -> None:
+        self._trio = trio
+
+    def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
+        finders = sys.meta_path[sys.meta_path.index(self) + 1 :] if _is_own(name) else []
+        spec = next(filter(None, (finder.find_spec(name, path, target) for finder in finders)), None)
+        if spec is not None and (loader := spec.loader) is not None:
+
+            def exec_module(module: ModuleType) -> None:
+                loader.exec_module(module)
+                _protect_module(self._trio, module)
+
+            spec.loader = copy(loader)  # one loader may serve many modules, as that of a zip file does
+            setattr(spec.loader, "exec_module", exec_module)  # noqa: B010  (type checkers refuse the assignment)
+        return spec
 
 
 def _is_own(module_name: str) -> bool:
