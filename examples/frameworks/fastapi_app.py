@@ -69,5 +69,5 @@ def invoice_lock(request: Request, number: int) -> Iterator[SyncHeld]:
 def bill(held: Annotated[SyncHeld, Depends(invoice_lock, scope="function")], seconds: float = 0) -> dict[str, int]:
     for _ in range(round(seconds * 10)):
         held.check()  # a thread cannot be cancelled, so it checks the lock before each step
-        time.sleep(0.1)
+        time.sleep(0.1)  # stands for one step; to pause, call `held.sleep`, which a loss or a close interrupts
     return {"token": held.token}

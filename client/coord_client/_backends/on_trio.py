@@ -1,6 +1,6 @@
 """Grants on trio. A cancelled scope stays cancelled, and ends only after the work that it has not abandoned."""
 
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Collection, Coroutine
 from contextvars import copy_context
 from functools import partial
 from math import inf
@@ -12,7 +12,7 @@ from coord_client._grants.backend import Backend
 from coord_client._grants.block import OVERDUE_AFTER, Block
 from coord_client._grants.context import outside_of_blocks
 from coord_client._grants.grant import GrantState
-from coord_client._grants.messages import report_overdue
+from coord_client._grants.messages import report_loss_to_reader, report_overdue
 from coord_client._runtime.clock import Clock, Timer
 from coord_client._runtime.ctrl_c import call_interruptibly
 
@@ -23,8 +23,12 @@ class TrioBlock(Block):
     def __init__(self, grant: GrantState) -> None:
         self._grant = grant
         self._overdue_timer: Timer | None = None
+        self._task = trio.lowlevel.current_task()
         self._scope = trio.CancelScope()
         self._scope.__enter__()
+
+    def find_occupant(self, closers: Collection[object]) -> str | None:
+        return None if self._task in closers else f"the task {self._task.name}"  # no task may end in an open scope
 
     def set_deadline(self, time: float) -> None:
         # After a blocked event loop, the grant's timer could run one step later than the block.
@@ -44,7 +48,9 @@ class TrioBlock(Block):
             self._overdue_timer.cancel()
         if error is None:
             return self._scope.__exit__(None, None, None)
-        return self._scope.__exit__(type(error), error, error.__traceback__)
+        is_own_cancellation = self._scope.__exit__(type(error), error, error.__traceback__)
+        report_loss_to_reader(self._grant, error)
+        return is_own_cancellation
 
 
 class TrioBackend(Backend):

@@ -11,6 +11,7 @@ from typing import Any, Final, get_args, get_origin
 import cattrs
 
 from coord_client._codec.fields import find_fields
+from coord_client._runtime.causes import read_message
 
 MAX_NAMED_CAUSES: Final = 3
 """Number of faulty fields or keys that one message names."""
@@ -21,7 +22,7 @@ def describe_error(error: BaseException) -> str:
     if isinstance(error, cattrs.BaseValidationError):
         messages = cattrs.transform_error(error, format_exception=lambda cause, _: describe_error(cause))
         return "; ".join(messages[:MAX_NAMED_CAUSES])
-    one_line = " ".join(str(error).split())
+    one_line = " ".join(read_message(error).split())
     return f"{type(error).__name__}: {one_line:.300}"
 
 

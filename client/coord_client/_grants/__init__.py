@@ -23,7 +23,12 @@ step, which deletes its znode and admits the next waiter. A release frees the lo
 only after the cleanup. A lock whose block has left work behind *lingers*: it is freed when that work has ended.
 
 *Cleanup* is what the work does after its cancellation, such as a rollback. It gets `CLEANUP_AFTER_STOP` (5 s) in a
-graceful shutdown. After a loss, it gets about `CLEANUP_AFTER_LOSS` (1 s), but only the margin if time has run out.
+graceful shutdown. After a loss, its time is `CLEANUP_AFTER_LOSS` (1 s), or the margin if time has run out. A block
+that outlasts this time is logged. What interrupts the cleanup depends on the runtime:
+
+    trio      Each wait is cancelled at once, unless it is shielded. The client ends no shielded scope.
+    asyncio   Nothing until the time is over. Then each wait is cancelled, and so is each task that the block began.
+    threads   Nothing, however long it takes. Only its calls to a client raise.
 
 A *block* is the code that runs under a grant. A variable named `blocks` lists the enclosing blocks by their grants.
 

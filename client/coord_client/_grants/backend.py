@@ -1,8 +1,8 @@
 """`Backend`: what the client needs from an event loop beyond anyio. `coord_client._backends` implements it."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Sequence
+from contextlib import AbstractContextManager
 from typing import Any, NoReturn
 
 import anyio
@@ -78,12 +78,11 @@ class Backend(ABC):
     def report_cancellations(self, report: Callable[[BaseException], object]) -> None:  # noqa: B027
         """Call `report` with each cancellation that ends one of the current tasks, if its task group would drop it."""
 
-    def as_lasting_task(self) -> AbstractContextManager[object]:
+    def mark_task_as_lasting(self) -> None:  # noqa: B027
         """Declare that the running task leaves each block that it enters, so that no other task takes one over."""
-        return nullcontext()
 
-    def spare_closing_task(self, grants: Iterable[GrantState]) -> None:  # noqa: B027
-        """Keep the loss of these grants from cancelling the running task, which closes their client."""
+    def spare_closing_task(self, grants: Iterable[GrantState], closers: Collection[object]) -> None:  # noqa: B027
+        """Keep the end of these grants from cancelling `closers`, the running task and its waiters, outside a block."""
 
     async def check_private_facts(self) -> None:  # noqa: B027
         """Log each protection that this release of the event loop's library breaks."""

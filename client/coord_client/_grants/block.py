@@ -10,8 +10,8 @@ On trio, the cancel scope also has a deadline (`Block.set_deadline`), so trio it
 out, even before the grant's timer has run.
 """
 
-import threading
 from abc import ABC, abstractmethod
+from collections.abc import Collection
 from typing import Final
 
 OVERDUE_AFTER: Final = 0.1
@@ -49,8 +49,10 @@ class Block(ABC):
     """The code that runs under a grant, from the creation of this object until `close`."""
 
     leftovers = NO_LEFTOVERS
-    thread: threading.Thread | None = None
-    """The thread whose `with` statement this is; None for async code, and for the function of `run`."""
+
+    @abstractmethod
+    def find_occupant(self, closers: Collection[object]) -> str | None:
+        """Name a living task or thread in the block that is not among `closers`. A generator can outlive them all."""
 
     @abstractmethod
     def cancel_for_stop(self) -> None:
@@ -63,6 +65,10 @@ class Block(ABC):
     @abstractmethod
     def close(self, error: BaseException | None) -> bool:
         """End the block, which its code has left with `error`. Return whether that is the block's own cancellation."""
+
+    def is_orphaned(self) -> bool:
+        """Return whether the task that has entered the block has ended, so that an unknown one may run its code."""
+        return False
 
     def set_deadline(self, time: float) -> None:  # noqa: B027
         """Take note of the time at which the grant is lost, if the runtime can cancel by a deadline of its own."""

@@ -2,6 +2,7 @@
 
 Two kinds of work cannot be stopped at once: the `Leftovers` of a block, and a block that is still running when its
 client is closed (`coord_client._shutdown.closing`). Both get `MAX_LINGER` seconds, or the rest of `max_hold`.
+After that, a close leaves the grant to expire. At any other time, the client frees it.
 """
 
 from collections.abc import Awaitable, Callable
@@ -57,12 +58,14 @@ async def wait_for_leftovers(
     is_pointless: Callable[[], bool],
     is_safe: Callable[[], bool] = lambda: True,
     is_exiting: Callable[[], bool] = lambda: False,
+    is_kept: Callable[[], bool] = lambda: False,
     next_step: str = "freeing it",
 ) -> None:
     """Wait for the leftovers of a block or a function that has just ended, until their deadline or `is_pointless`.
 
     `is_safe` returns whether the servers are known to keep other holders out. `is_exiting` returns whether the client
-    is being closed after a signal or an error, and its grace periods are over. `next_step` is for the log.
+    is being closed after a signal or an error, and its grace periods are over. `is_kept` returns whether the grant
+    stays taken after the deadline. Otherwise the log names the `next_step`.
     """
     leftovers = grant.work.leftovers
     deadline = compute_linger_deadline(grant)
@@ -96,7 +99,8 @@ async def wait_for_leftovers(
     if await poll(supervise, deadline, sleep):
         return
 
-    log.error("%r: %s although the work of its block still runs: %s; %s", grant, next_step, describe(), _ADVICE)
+    if not is_kept():
+        log.error("%r: %s although the work of its block still runs: %s; %s", grant, next_step, describe(), _ADVICE)
     if leftovers.cancel_abandoned(spares_cleanup=False):
         is_max_hold_over = grant.now() >= grant.life.hold_ends_at
         await poll(is_over, grant.now() + (grant.loss_cleanup_time if is_max_hold_over else CLEANUP_AFTER_STOP), sleep)

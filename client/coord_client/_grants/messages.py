@@ -40,6 +40,15 @@ def build_release_error(grant: GrantState) -> RuntimeError:
     )
 
 
+def report_loss_to_reader(grant: GrantState, error: BaseException | None) -> None:
+    """Raise `LockLost` if a generator is closed in the block of a lost grant.
+
+    The loss has interrupted the generator's reader between two items, so the block never sees that interruption.
+    """
+    if isinstance(error, GeneratorExit) and grant.loss_reason is not None:
+        grant.check()
+
+
 def is_reported_by(grant: GrantState, error: BaseException) -> bool:
     """Return whether `error` only reports the stop or the end of the grant, as `check` and refused writes do."""
     if isinstance(error, ScopeEnded):

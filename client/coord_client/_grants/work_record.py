@@ -9,6 +9,8 @@ from coord_client._grants.block import NO_LEFTOVERS, Leftovers
 class WorkRecord:
     lock_path: str | None = None
     """Path of the lock's queue; None for an item."""
+    znode: str = ""
+    """Path of the znode that keeps other holders out."""
     earlier_error: BaseException | None = None
     """Error of the `except` clause in which the grant was acquired. That is no error of its work."""
 

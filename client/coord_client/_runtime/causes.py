@@ -1,4 +1,4 @@
-"""The errors from which an error stems."""
+"""Handles an application's errors, which may be unhashable, falsy or frozen, and whose `__str__` may fail."""
 
 from collections.abc import Iterator
 from typing import NoReturn
@@ -28,5 +28,13 @@ def raise_unchanged(error: BaseException) -> NoReturn:
     try:
         raise error
     finally:
-        error.__context__ = context
+        object.__setattr__(error, "__context__", context)  # a frozen dataclass refuses the assignment
         del error, context  # their tracebacks refer to this frame
+
+
+def read_message(error: BaseException) -> str:
+    """Return `str(error)`, or a placeholder if that fails."""
+    try:
+        return str(error)
+    except Exception:
+        return "<its str() has failed>"

@@ -27,6 +27,8 @@ class _Log(logging.LoggerAdapter[logging.Logger]):
     """Passes errors on to the handlers of a disabled logger. The logger's level and filters still apply."""
 
     def log(self, level: int, msg: object, *args: object, **options: Any) -> None:
+        if isinstance(error := options.get("exc_info"), BaseException):  # `logging` drops an error that is falsy
+            options["exc_info"] = type(error), error, error.__traceback__
         logger = self.logger
         if logger.disabled and level >= logging.ERROR:
             logger = logging.Logger(self.logger.name)  # not registered, so no configuration has disabled it

@@ -5,6 +5,7 @@ import inspect
 import warnings
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from dataclasses import FrozenInstanceError
 from types import TracebackType
 from typing import TYPE_CHECKING, NoReturn
 
@@ -143,7 +144,12 @@ class CheckedScope[T]:
             if self._loop.is_inherited:
                 return await leave_inherited(self._manager, error)
             self._loop.require()
-        return await self._manager.__aexit__(kind, error, trace)
+        try:
+            return await self._manager.__aexit__(kind, error, trace)
+        except FrozenInstanceError as refusal:  # `contextlib` assigns the traceback of the error that it lets pass
+            if error is None or refusal.__context__ is not error or "__traceback__" not in str(refusal):
+                raise
+            return False
 
     if not TYPE_CHECKING:  # type checkers report these mistakes themselves
         # The facade for threads does not use `__enter__` and `__exit__`. It calls the async methods in its loop.

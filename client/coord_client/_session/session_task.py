@@ -10,7 +10,7 @@ from coord_client._runtime.logs import log
 from coord_client._session.acl_fallback import AclFallback
 from coord_client._session.connection import Connected, Connection, ConnectionEvent, Expired, Notified, Pong
 from coord_client._session.dialing import ByteStream, close_now
-from coord_client._session.request import ACQUIRING, Request, RequestState
+from coord_client._session.request import ACQUIRING, ANSWER_OFFSET, Request, RequestState
 from coord_client._session.session import Session
 from coord_client._session.session_state import SessionState
 from coord_client._session.transport import OnAnswer, Transport
@@ -18,7 +18,7 @@ from coord_client._session.watch_registration import WatchRegistration
 from coord_protocol.address import Address
 from coord_protocol.errors import CoordError, RequestTooLarge
 from coord_protocol.numbering import NUMBERED_WRITES
-from coord_protocol.requests import OpCode, SetWatches2
+from coord_protocol.requests import ANY_VERSION, DeleteRequest, GetEphemeralsResponse, OpCode, SetWatches2
 
 
 class SessionObserver(Protocol):
@@ -130,7 +130,7 @@ class SessionTask:
         """Queue the writes that have waited, and then let callers use the connection."""
         session = self._session
         if session.is_closed:
-            transport.submit(Request(OpCode.CLOSE_SESSION, b""))
+            transport.submit(session.new_last_request())
             return
 
         for request in session.held_writes.take_all():
@@ -193,12 +193,28 @@ class SessionTask:
             request.done.set()
         elif request.opcode == OpCode.CLOSE_SESSION:
             session.wake_close()
+        elif request.opcode == OpCode.GET_EPHEMERALS:
+            self._delete_other_ephemerals(transport, request)
         elif request.opcode == OpCode.RECALL and session.held_writes.needs_recall:
             self._on_recalled(transport, request)
         elif request.err:
             session.handshake.on_refused(transport, request)
             if request.opcode == OpCode.SET_WATCHES2 and session.handshake.refusal is None:
                 self._on_watches_refused(transport, request)
+
+    def _delete_other_ephemerals(self, transport: Transport, listing: Request) -> None:
+        """Delete what closeSession would, except for the `kept_znodes`. A znode that is refused expires with them."""
+        session = self._session
+        paths = [] if listing.err else GetEphemeralsResponse.decode(listing.frame, ANSWER_OFFSET).ephemerals
+        kept = set(map(session.chroot.to_server, session.kept_znodes))
+        # Not one transaction, which a single refusal would fail.
+        deletions = [Request(OpCode.DELETE, DeleteRequest(p, ANY_VERSION).encode(), p) for p in paths if p not in kept]
+        for deletion in deletions:
+            transport.submit(deletion)
+        if deletions:
+            deletions[-1].done = session.closing
+        else:
+            session.wake_close()
 
     def _on_watches_refused(self, transport: Transport, request: Request) -> None:
         log.warning(

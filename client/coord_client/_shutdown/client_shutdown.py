@@ -3,7 +3,6 @@
 The shutdown cancels no `with` block by itself, because the code after that block would assume that it had finished.
 """
 
-import threading
 from collections.abc import Sequence
 from dataclasses import dataclass
 from math import inf
@@ -87,9 +86,11 @@ class ClientShutdown:
         self.is_left_by_error = False
         """Whether an error, a cancellation or Ctrl-C has ended the block of `connect`."""
         self.is_aborted = False
-        """Whether the close must not wait for work that ignores the end of its grant, as after a second Ctrl-C."""
-        self.closing_thread: threading.Thread | None = None
-        """The thread that closes a client of `coord_client.sync`."""
+        """Whether the close gives work that ignores the end of its grant only the cleanup time."""
+        self.closers: set[object] = set()
+        """The task or thread that closes the client, and the tasks that wait for it."""
+        self.closing_blocks: Sequence[GrantState] = ()
+        """The blocks around the code that closes the client."""
 
     @property
     def max_shutdown_time(self) -> float:
@@ -110,12 +111,22 @@ class ClientShutdown:
         """Return whether the client is being closed after a signal or an error, and its grace periods are over."""
         return self.is_finished and (self.is_left_by_error or self.signal_block is not None)
 
+    def find_occupant(self, grant: GrantState) -> str | None:
+        """Name a task or thread, other than the `closers`, that is in a grant's block or among its leftovers."""
+        if grant.open_blocks:
+            return grant.open_blocks[-1].find_occupant(self.closers)
+        return next(iter(grant.work.leftovers.describe()), None)
+
+    def must_keep(self, grant: GrantState) -> bool:
+        """Return whether the close must not free a grant: it has an occupant, and its `max_hold` is not over."""
+        return grant.now() < grant.life.hold_ends_at and self.find_occupant(grant) is not None
+
     def record_failure(self, error: BaseException | None, blocks: Sequence[GrantState]) -> None:
         """If `error` is a failure of work inside `blocks`, let a shutdown leave that error time to get out."""
         if error is None or not is_failure(error):
             return
         if not any(runner.only_logs(error) for runner in self.find_runners_around(blocks)):
-            self.failed_at = anyio.current_time()
+            self.failed_at = self.grants.backend.clock.now()
 
     def stop(self) -> None:
         """Begin the graceful shutdown of the client."""
@@ -157,13 +168,13 @@ class ClientShutdown:
         """Return the runners in whose functions the code inside `blocks` runs."""
         return [runner for runner in self.runners if runner.grant in blocks]
 
-    async def finish(self, blocks: Sequence[GrantState] = (), *, deadline: float = inf) -> None:
+    async def finish(self, *, deadline: float = inf) -> None:
         """Call `stop`, and wait for the runners. Only after a signal, also wait for the open `with` blocks.
 
-        `blocks` are the blocks around the caller. Their work is waiting for this call, so it is not waited for.
+        The work in `closing_blocks` is waiting for this call, so it is not waited for.
         The wait ends at `deadline` at the latest. The blocks get no second wait in a later call.
         """
-        calling_runners = self.find_runners_around(blocks)
+        calling_runners = self.find_runners_around(self.closing_blocks)
         self.is_closing = True
         self.stop()
 
@@ -173,7 +184,7 @@ class ClientShutdown:
                     runner.stop()
                 await runner.ended.wait()
             waits_for_blocks = self.signal_block is not None and not self.is_finished
-            while waits_for_blocks and (grant := self._find_other_open_block(blocks)):
+            while waits_for_blocks and (grant := self._find_other_open_block()):
                 await grant.wait_lost()
 
         # Stop the runners that were not waited for, or that have outlasted the wait.
@@ -191,9 +202,9 @@ class ClientShutdown:
                 return runner
         return None
 
-    def _find_other_open_block(self, own_blocks: Sequence[GrantState]) -> GrantState | None:
-        """Return a valid grant whose block is open and not among `own_blocks`, or None."""
+    def _find_other_open_block(self) -> GrantState | None:
+        """Return a valid grant whose block is open and not among `closing_blocks`, or None."""
         for grant in self._held:
-            if grant.work.callers_in_block and not grant.has_ended and grant not in own_blocks:
+            if grant.work.callers_in_block and not grant.has_ended and grant not in self.closing_blocks:
                 return grant
         return None

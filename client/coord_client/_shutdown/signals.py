@@ -90,11 +90,11 @@ class SignalShutdown:
             doubtful = [replaced.error for replaced in found if replaced.is_passing]
             if not doubtful and found and self._has_work_failed:
                 doubtful = [found[0].error]
-            for error in dict.fromkeys(doubtful):
+            for error in _without_repeats(doubtful):
                 log.error("graceful shutdown: cutting off the handling of an error", exc_info=error)
             return
 
-        error, *others = dict.fromkeys(uncaught)
+        error, *others = _without_repeats(uncaught)
         log.warning("graceful shutdown: cutting off the cleanup after an error: %r", error)
         for other in others:
             log.error("graceful shutdown: cutting off the cleanup after a further error", exc_info=other)
@@ -201,6 +201,10 @@ class SignalShutdown:
             for grant in session.grants.held:
                 if not grant.work.callers_in_block and not grant.remaining_grace_period:
                     report_cut(grant)
+
+
+def _without_repeats(errors: Sequence[BaseException]) -> list[BaseException]:
+    return list({id(error): error for error in errors}.values())  # a dataclass has no hash
 
 
 @contextmanager

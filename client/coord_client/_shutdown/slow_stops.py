@@ -1,7 +1,6 @@
 """The warning that tells the user which functions a graceful shutdown is waiting for."""
 
-from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack
 from functools import partial
 from typing import Final
 
@@ -21,8 +20,7 @@ class SlowStops:
         self._warn_at: dict[GrantState, float] = {}
         """Time of the warning for each stopping function that has not been logged yet."""
 
-    @contextmanager
-    def watching(self, grant: GrantState) -> Iterator[None]:
+    def watching(self, grant: GrantState) -> ExitStack:
         """Watch the function that runs under `grant` within the `with` block."""
         is_stopping = False
 
@@ -33,11 +31,9 @@ class SlowStops:
                 self._warn_at[grant] = grant.now() + WARN_AFTER
                 grant.call_at(self._warn_at[grant], partial(self._warn, grant))
 
-        try:
-            with grant.observing(on_transition):
-                yield
-        finally:
-            self._warn_at.pop(grant, None)
+        at_end = grant.observing(on_transition)
+        at_end.callback(self._warn_at.pop, grant, None)
+        return at_end
 
     def _warn(self, first: GrantState) -> None:
         if first not in self._warn_at:  # it has ended, or an earlier warning has named it

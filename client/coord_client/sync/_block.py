@@ -6,12 +6,14 @@ can clean up. `Call.cancel_if_block_ended` applies these two rules.
 """
 
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from functools import partial
 
 from coord_client._grants.block import OVERDUE_AFTER, Block
+from coord_client._grants.context import current_holder
 from coord_client._grants.grant import GrantState
-from coord_client._grants.messages import report_overdue
+from coord_client._grants.messages import report_loss_to_reader, report_overdue
+from coord_client._grants.registry import CLIENT_CLOSED
 from coord_client._runtime.clock import Timer
 
 
@@ -27,13 +29,25 @@ class ThreadBlock(Block):
     ) -> None:
         """The block stays in `open_blocks` until `close`. `cancel_calls` cancels the calls that are waiting in it."""
         self.thread = thread
+        """The thread in the block; None until the function of `run` begins, and after the thread has left."""
         self.was_notified = False
         """Whether a call from the block has raised `ScopeEnded`."""
+        self._watcher: int | None = None
+        """Identifier of the thread that has last asked whether the grant is still held."""
         self._grant = grant
         self._open_blocks = open_blocks
         self._cancel_calls = cancel_calls
         self._overdue_timer: Timer | None = None
         open_blocks[grant] = self
+
+    def find_occupant(self, closers: Collection[object]) -> str | None:
+        thread = self.thread
+        if thread is not None and not thread.is_alive():  # FastAPI enters a dependency in any thread of its pool
+            thread = next((other for other in threading.enumerate() if other.ident == self._watcher), None)
+        return None if thread is None or thread in closers or not thread.is_alive() else f"the thread {thread.name}"
+
+    def on_watched(self) -> None:
+        self._watcher = getattr(current_holder(), "thread", None)
 
     def cancel_for_stop(self) -> None:
         self._cancel_calls(self._grant)
@@ -48,4 +62,6 @@ class ThreadBlock(Block):
         del self._open_blocks[self._grant]
         if self._overdue_timer is not None:
             self._overdue_timer.cancel()
+        if self.was_notified or self._grant.loss_reason != CLIENT_CLOSED:  # a close admits no other holder
+            report_loss_to_reader(self._grant, error)
         return False  # `Scope` swallows the `ScopeEnded` of a `with` statement in its thread

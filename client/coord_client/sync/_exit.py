@@ -1,5 +1,6 @@
 """The two steps that end the clients of a portal at the interpreter's exit."""
 
+import threading
 from typing import Final
 
 import anyio
@@ -37,16 +38,22 @@ def finish_work(portal: Portal) -> None:
         finished.acquire(timeout)
 
 
-async def close_scopes(portal: Portal) -> None:
+def compute_stop_timeout(portal: Portal) -> float:
+    """Return the seconds that `close_scopes` may take: the cleanup time of the threads' blocks, and the close."""
+    return STOP_TIMEOUT + max((grant.loss_cleanup_time for grant in portal.blocks.copy()), default=0)
+
+
+async def close_scopes(portal: Portal, exiting_thread: threading.Thread) -> None:
     """Close all clients, so that their sessions do not linger until they expire. Then end all other scopes."""
     clients = [scope for scope in portal.scopes if scope.is_client]
     for scope in clients:
         if scope.shutdown is not None:
-            # Ctrl-C may have cut `finish_work` short. No block can succeed now, so the close must not wait for one.
+            # Ctrl-C may have cut `finish_work` short. No block can succeed now, so none gets a grace period.
             scope.shutdown.is_finished = True
             scope.shutdown.is_aborted = True  # the remaining threads are daemons, and end with the process
+            scope.shutdown.closers.add(exiting_thread)
         scope.left.set()
-    with anyio.move_on_after(STOP_TIMEOUT):
+    with anyio.move_on_after(compute_stop_timeout(portal)):
         for scope in clients:
             await scope.closed.wait()
     for scope in portal.scopes:

@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from coord_client._runtime.platform import call_in_forked_children
-from coord_client.sync._exit import STOP_TIMEOUT, close_scopes, finish_work
+from coord_client.sync._exit import STOP_TIMEOUT, close_scopes, compute_stop_timeout, finish_work
 from coord_client.sync._loop import AsyncioLoop
 from coord_client.sync._portal import STOPPED, Portal
 
@@ -95,7 +95,8 @@ def _stop() -> None:
         portal = process.portal
         if portal is not None and portal.is_usable:
             portal.stop()
-            process.loop.stop(partial(close_scopes, portal), 2 * STOP_TIMEOUT)
+            timeout = compute_stop_timeout(portal) + STOP_TIMEOUT
+            process.loop.stop(partial(close_scopes, portal, threading.current_thread()), timeout)
 
 
 def _after_fork_in_child() -> None:

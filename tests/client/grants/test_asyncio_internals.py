@@ -107,7 +107,7 @@ def test_call_of_anyio_is_found_once_its_caller_is_cancelled():
 @on_asyncio
 async def test_task_that_runs_a_generator_is_found():
     async def rows():
-        yield internals.find_outermost_generator()
+        yield internals.list_generators()[-1]
         await asyncio.sleep(60)
         yield
 

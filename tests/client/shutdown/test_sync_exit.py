@@ -107,8 +107,9 @@ def test_job_that_outlasts_the_exit_is_left_to_other_workers(
         with exiting():
             pass
 
-    assert len(server.children("/jobs/items")) == 1
-    assert not server.sessions
+    [item] = server.children("/jobs/items")
+    [session] = server.sessions.values()  # the thread was still in its block
+    assert [claim.split("/")[3] for claim in session.znodes] == [item]
     assert "cuts off the holders of </jobs/items" in caplog.text
 
 

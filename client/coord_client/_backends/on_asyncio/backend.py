@@ -2,8 +2,8 @@
 
 import asyncio
 import sys
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Sequence
+from contextlib import ExitStack
 from contextvars import copy_context
 from functools import partial
 from math import inf
@@ -123,21 +123,15 @@ class AsyncioBackend(Backend):
         for task in asyncio.all_tasks():
             task.add_done_callback(on_done)
 
-    @contextmanager
-    def as_lasting_task(self) -> Iterator[None]:
-        task = asyncio.current_task()
-        lasting_tasks.add(task)
-        try:
-            yield
-        finally:
-            lasting_tasks.discard(task)
+    def mark_task_as_lasting(self) -> None:
+        if (task := asyncio.current_task()) is not None:
+            lasting_tasks.add(task)
+            task.add_done_callback(lasting_tasks.discard)
 
-    def spare_closing_task(self, grants: Iterable[GrantState]) -> None:
-        all_heirs = [block.heirs for block in find_asyncio_blocks(grants) if block.heirs is not None]
-        if all_heirs and (task := asyncio.current_task()) is not None:
-            closing_tasks = [task, *find_waiters(task)]
-            for heirs in all_heirs:
-                heirs.spare(closing_tasks)
+    def spare_closing_task(self, grants: Iterable[GrantState], closers: Collection[object]) -> None:
+        for block in find_asyncio_blocks(grants):
+            if block.heirs is not None:
+                block.heirs.spare(closers)
 
     async def check_private_facts(self) -> None:
         if not self._is_for_threads:  # no code of the application runs in that loop

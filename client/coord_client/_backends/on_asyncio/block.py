@@ -10,17 +10,17 @@ If the task that has entered the block has ended, a loss cancels its heir: see t
 """
 
 import asyncio
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager
 from enum import IntEnum, auto
 from typing import Final, cast
 
 from coord_client._backends.on_asyncio.heirs import Heirs, lasting_tasks
-from coord_client._backends.on_asyncio.internals import Task
+from coord_client._backends.on_asyncio.internals import Task, describe_task
 from coord_client._backends.on_asyncio.work import WorkIndex
 from coord_client._grants.block import OVERDUE_AFTER, Block
 from coord_client._grants.grant import GrantState
-from coord_client._grants.messages import report_overdue
+from coord_client._grants.messages import report_loss_to_reader, report_overdue
 
 REPEAT_PAUSE: Final = 0.01  # seconds between two cancellations; each may end only one `finally` clause
 
@@ -67,6 +67,15 @@ class AsyncioBlock(Block):
     def on_watched(self) -> None:
         if self.heirs is not None:
             self.heirs.on_watched()
+
+    def find_occupant(self, closers: Collection[object]) -> str | None:
+        for task in self._task, *self._own_cancellations:  # the latter include the heirs
+            if not task.done() and task not in closers:
+                return describe_task(task)
+        return None if self.heirs is None else self.heirs.describe_running_generator()
+
+    def is_orphaned(self) -> bool:
+        return self._task.done()
 
     # A graceful shutdown.
 
@@ -143,7 +152,9 @@ class AsyncioBlock(Block):
         """Cancel the task that runs the block, or the survivors of the block. Return False if no such task runs."""
         if self._is_block_open:
             task: Task | None = self._task
-            if self._task.done():
+            if self.heirs is not None and self.heirs.is_disowned:
+                task = None
+            elif self._task.done():
                 task = self.heirs.find(self._own_cancellations) if self._is_loss and self.heirs is not None else None
             if task is not None:
                 self._cancel_task(task)
@@ -201,9 +212,7 @@ class AsyncioBlock(Block):
         if exiting_task.cancelling() > earlier:
             return False
 
-        # The loss has cancelled the reader of a generator between two items, and the reader closes the generator.
-        if isinstance(error, GeneratorExit) and self._grant.loss_reason is not None:
-            self._grant.check()
+        report_loss_to_reader(self._grant, error)
         return isinstance(error, asyncio.CancelledError)
 
 

@@ -6,18 +6,20 @@ running the generator, or else the nearest living task that had waited for the e
 
 The second is a guess. A supervisor may have started the block for a task that looks after the grant by itself. So the
 waiters are spared once another task or thread asks the grant whether it is still held.
+
+The opposite happens too: a reader leaves a generator by `break`, and closes the client before the generator is closed.
+That task is alive, but no longer in the block, so the close must not cancel it.
 """
 
 import asyncio
-from collections.abc import Collection, Iterable
-from types import FrameType
-from typing import Any
+from collections.abc import Collection
+from types import AsyncGeneratorType, FrameType
 
 from coord_client._backends.on_asyncio.internals import (
     Task,
-    find_outermost_generator,
     find_running_generators,
     find_waiters,
+    list_generators,
 )
 
 lasting_tasks: set[object] = set()
@@ -32,7 +34,12 @@ class Heirs:
 
     def __init__(self, task: Task) -> None:
         self._task = task
-        self._generator = find_outermost_generator()
+        generators = list_generators()
+        self._generator = generators[-1] if generators else None
+        self._iterated = next(filter(_is_iterated, generators), None) if generators else None
+        """The innermost generator around the block that has a reader, unless the client is closed from inside it."""
+        self.is_disowned = False
+        """Whether the entering task closes the client outside the block, which a generator keeps open."""
         self._waiters: dict[Task, int] = {}
         for waiter in find_waiters(task):
             if waiter in lasting_tasks:
@@ -65,7 +72,22 @@ class Heirs:
                 caller = None
             self._are_waiters_spared = caller is not self._task and caller not in self._waiters
 
-    def spare(self, tasks: Iterable[Any]) -> None:
-        """Spare the waiters if one of `tasks` is among them."""
-        if not self._waiters.keys().isdisjoint(tasks):
+    def spare(self, closers: Collection[object]) -> None:
+        """Keep the end of the grant from cancelling the running task and its waiters, unless it runs in the block."""
+        if any(closer in self._waiters for closer in closers):
             self._are_waiters_spared = True
+        if self._iterated in list_generators():
+            self._iterated = None
+        self.is_disowned = self._iterated is not None and self._task in closers
+
+    def describe_running_generator(self) -> str | None:
+        """Name the generator around the block while any task runs it, such as asyncio's own after a `break`."""
+        generator = None if self._iterated is None else self._iterated.f_generator
+        if isinstance(generator, AsyncGeneratorType) and generator.ag_running:
+            return f"the generator {generator.__qualname__}"
+        return None
+
+
+def _is_iterated(generator: FrameType) -> bool:
+    """Return False for a running generator that implements a context manager, as with `asynccontextmanager`."""
+    return generator.f_back is None or generator.f_back.f_code.co_name != "__aenter__"

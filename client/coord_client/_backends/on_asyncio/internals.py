@@ -28,6 +28,10 @@ def is_task(value: object) -> TypeGuard[Task]:
     return asyncio.isfuture(value) and hasattr(value, "get_coro")
 
 
+def describe_task(task: Task) -> str:
+    return f"the task {getattr(task.get_coro(), '__qualname__', task.get_name())}"
+
+
 # Who waits for a future.
 
 
@@ -107,15 +111,15 @@ def find_executor_call(future: Future) -> ExecutorCall | None:
 # Async generators.
 
 
-def find_outermost_generator() -> FrameType | None:
-    """Return the frame of the outermost async generator around the running code."""
-    outermost = None
+def list_generators() -> list[FrameType]:
+    """Return the frames of the async generators around the running code, the innermost first."""
+    generators = []
     frame: FrameType | None = sys._getframe(1)
     while frame is not None:
         if frame.f_code.co_flags & CO_ASYNC_GENERATOR:
-            outermost = frame
+            generators.append(frame)
         frame = frame.f_back
-    return outermost
+    return generators
 
 
 def find_running_generators() -> dict[FrameType, Task]:

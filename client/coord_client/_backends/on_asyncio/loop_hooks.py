@@ -65,6 +65,9 @@ class LoopHooks:
         indexes = [index for index in indexes if index.loop is self._loop]  # a context can reach another thread's loop
         starter = self._find_starter(indexes)
         started = self._inspect_soon(indexes)
+        may_be_eager = options.get("eager_start") or self._loop.get_task_factory() is not None
+        if may_be_eager and any(index.cancels_new_tasks for index in indexes):
+            options["eager_start"] = False  # or the task could finish before it is cancelled
         self._starters.append(starter)
         try:
             task = self._create_task(*arguments, **options)

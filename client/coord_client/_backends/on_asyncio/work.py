@@ -20,6 +20,7 @@ from coord_client._backends.on_asyncio.internals import (
     ExecutorCall,
     Future,
     Task,
+    describe_task,
     find_shield,
     find_waiters,
     is_abandoned_by_gather,
@@ -69,6 +70,8 @@ class WorkIndex(Leftovers):
         """Record the end of the block, in the task that leaves it with `error`."""
         self._is_open = False
         if self._steps:
+            for future, step in self._steps.copy().items():  # an eager task's error can end a block before `inspect`
+                step.shield = step.shield or find_shield(future)
             self._was_interrupted |= _stems_from_cancellation(error)
             self._steps.pop(asyncio.current_task(), None)  # type: ignore[arg-type]
         self.existed_at_end = self.are_running()
@@ -106,7 +109,9 @@ class WorkIndex(Leftovers):
         return names
 
     def on_lock_requested(self) -> None:
-        task = asyncio.current_task()
+        self.loop.call_soon(self._mark_waiters, asyncio.current_task())  # an eager task has no waiter yet
+
+    def _mark_waiters(self, task: Task | None) -> None:
         if task in self._steps:
             for waiting in task, *find_waiters(task):
                 if waiting in self._steps:
@@ -213,9 +218,7 @@ def _is_cancelled_with_block(task: Task, step: _Step) -> bool:
 
 
 def _describe(future: Future, step: _Step) -> str:
-    if is_task(future):
-        return f"the task {getattr(future.get_coro(), '__qualname__', future.get_name())}"
-    return _describe_call(step.function)
+    return describe_task(future) if is_task(future) else _describe_call(step.function)
 
 
 def _describe_call(function: object) -> str:

@@ -6,7 +6,7 @@ from typing import Final
 import anyio
 
 from coord_client._grants.grant import GrantState, min_margin
-from coord_client._grants.leftovers import wait_for_leftovers
+from coord_client._grants.leftovers import poll, wait_for_leftovers
 from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.event_loop import new_event
 from coord_client.recipes._common.recovery import shield_deletion
@@ -37,6 +37,9 @@ def free_after_leftovers(
     def is_safe() -> bool:
         return is_intact() and grant.now() < session.deadline - min_margin(session.timeout)
 
+    def is_kept_by_close() -> bool:
+        return session.shutdown.is_finished and not session.is_closed and session.shutdown.must_keep(grant)
+
     async def linger() -> None:
         try:
             with anyio.CancelScope(shield=True):
@@ -46,7 +49,11 @@ def free_after_leftovers(
                     is_pointless=lambda: session.is_closed,
                     is_safe=is_safe,
                     is_exiting=session.shutdown.is_exiting,
+                    is_kept=is_kept_by_close,
                 )
+                if is_kept_by_close():
+                    session.grants.lingering.discard(grant)  # the close waits no longer, and leaves it to expire
+                    await poll(lambda: not is_kept_by_close(), sleep=session.backend.sleep_uncancelled)
                 work_ended.set()
                 await free()
         finally:

@@ -212,7 +212,7 @@ class Runner:
         act_inside_of(self.outer_grants)
         current_runner.set(self)
         self._shutdown.runners[self] = None
-        self.at_end.enter_context(self._backend.as_lasting_task())
+        self._backend.mark_task_as_lasting()
         try:
             with self._scope, self.at_end:
                 for outer in self.outer_grants:

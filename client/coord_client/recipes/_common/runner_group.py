@@ -7,7 +7,7 @@ import anyio
 from coord_client._grants.grant import GrantKind
 from coord_client._runtime.logs import log
 from coord_client._shutdown.client_shutdown import ClientShutdown, is_second_ctrl_c
-from coord_client.recipes._common.runner import Result, Runner
+from coord_client.recipes._common.runner import Result, Runner, describe_error
 
 
 class RunnerGroup:
@@ -61,7 +61,7 @@ class RunnerGroup:
             except BaseException as error:
                 if not failures:
                     failures.append(error)
-                elif repr(error) != repr(failures[0]):  # an error such as `NoAuth` ends each loop
+                elif describe_error(error) != describe_error(failures[0]):  # an error such as `NoAuth` ends each loop
                     log.error("%s: the work has failed during its stop", self._path, exc_info=error)
             if not runner.is_stopping:  # otherwise the same stop has reached the other runners
                 self._stop()

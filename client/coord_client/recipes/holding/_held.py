@@ -2,7 +2,6 @@
 
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
-from functools import partial
 from typing import Any, Final
 
 import anyio
@@ -11,7 +10,6 @@ from coord_client._checks import Fence
 from coord_client._grants.context import current_holder
 from coord_client._grants.grant import GrantKind, min_margin
 from coord_client._grants.handle import Grant
-from coord_client._grants.leftovers import compute_linger_deadline
 from coord_client._grants.registry import SESSION_EXPIRED
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Delete
@@ -173,15 +171,14 @@ class Held(Grant):
             grant.observers.remove(self._start_freeing_if_lost)
             session = self._client.session
             if grant.loss_reason is not None and not session.loop.is_inherited:
-                start = partial(session.start_soon, self._free_after_loss)
-                grant.context.copy().run(session.backend.call_in_task, start)
+                grant.context.copy().run(session.start_soon, self._free_after_loss)
 
     async def _free_after_loss(self) -> None:
         """Give the work time for its cleanup, and then free the lock."""
-        if self._client.session.grants.is_draining:
-            await anyio.sleep_until(compute_linger_deadline(self._grant))
-        else:
-            await anyio.sleep_until(self._grant.compute_loss_cleanup_deadline())
+        deadline = self._grant.compute_loss_cleanup_deadline()
+        if self._client.session.grants.is_draining:  # until `max_hold` is over, the close decides
+            deadline = max(deadline, self._grant.life.hold_ends_at)
+        await anyio.sleep_until(deadline)
 
         if not self._has_begun_freeing:
             self._free_locally()

@@ -1,11 +1,12 @@
 """`Role`: runs a function under a leadership or a partition, again after each loss."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager
 from functools import partial
 from math import inf
 
 from coord_client._grants.grant import DEFAULT_GRACE_PERIOD, GrantKind
+from coord_client._runtime.misuse import scope_function
 from coord_client.recipes._common.background import in_background, in_foreground
 from coord_client.recipes._common.recovery import retry_until_there_is_room
 from coord_client.recipes._common.runner import Runner, require_async, takes_work
@@ -83,7 +84,7 @@ class Role[H: Held](Lockable[H]):
                 if not await runner.pause_after_loss(error):
                     raise
 
-    @asynccontextmanager
+    @scope_function
     async def _block_for_work(self) -> AsyncIterator[H]:
         """Hold the grant like `async with self`, but with the default grace period of `run`."""
         acquire = partial(self._acquire, self.timeout, DEFAULT_GRACE_PERIOD)

@@ -71,7 +71,7 @@ class _LockStatement:
         except BaseException as raised:
             if raised is not error:
                 raise
-            raised.__traceback__ = trace
+            raised.with_traceback(trace)
             return False
 
         for held in locks:
