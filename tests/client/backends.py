@@ -77,18 +77,39 @@ def on_asyncio(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
     return run
 
 
-def on_both_backends(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
-    """Like `on_asyncio`, but create two tests: one with trio's `MockClock`, one with a `JumpingLoop`."""
+def run_eagerly(test: Callable[[], Awaitable[None]]) -> None:
+    """Run a test on a `JumpingLoop` whose tasks take their first step inside `create_task`."""
 
-    @wraps(test)
-    def run(backend: str, **arguments: object) -> None:
-        if backend == "trio":  # older releases of anyio do not pass options to trio
-            trio.run(partial(test, **arguments), clock=trio.testing.MockClock(autojump_threshold=0))
-        else:
-            anyio.run(partial(test, **arguments), backend=backend, backend_options={"loop_factory": JumpingLoop})
+    async def main() -> None:
+        asyncio.get_running_loop().set_task_factory(asyncio.eager_task_factory)
+        await test()
 
-    # pytest finds the fixtures and the parameters in the signature.
-    parameters = [*signature(test).parameters.values(), Parameter("backend", Parameter.KEYWORD_ONLY)]
-    run.__signature__ = Signature(parameters)
-    with_backends: Callable[..., None] = pytest.mark.parametrize("backend", ["trio", "asyncio"])(run)
-    return with_backends
+    anyio.run(main, backend_options={"loop_factory": JumpingLoop})
+
+
+BACKENDS = {
+    "trio": lambda test: trio.run(test, clock=trio.testing.MockClock(autojump_threshold=0)),
+    "asyncio": lambda test: anyio.run(test, backend_options={"loop_factory": JumpingLoop}),
+    "eager": run_eagerly,
+}
+
+
+def on_backends(*backends: object) -> Callable[[Callable[..., Awaitable[None]]], Callable[..., None]]:
+    """Like `on_asyncio`, but create a test for each of these `BACKENDS`."""
+
+    def decorate(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
+        @wraps(test)
+        def run(backend: str, **arguments: object) -> None:
+            BACKENDS[backend](partial(test, **arguments))
+
+        # pytest finds the fixtures and the parameters in the signature.
+        parameters = [*signature(test).parameters.values(), Parameter("backend", Parameter.KEYWORD_ONLY)]
+        run.__signature__ = Signature(parameters)
+        return pytest.mark.parametrize("backend", backends)(run)
+
+    return decorate
+
+
+on_both_backends = on_backends("trio", "asyncio")
+on_each_backend = on_backends("trio", "asyncio", "eager")
+on_each_asyncio = on_backends("asyncio", "eager")

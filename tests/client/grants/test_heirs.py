@@ -6,7 +6,7 @@ from contextlib import AsyncExitStack, aclosing, suppress
 import pytest
 
 from coord_client import LockLost
-from tests.client.backends import on_asyncio
+from tests.client.backends import on_each_asyncio
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of
 
@@ -58,7 +58,7 @@ async def revoke(client, path="/lock"):
 
 @pytest.mark.parametrize("call", [inline, asyncio.ensure_future, asyncio.shield, in_gather, in_wait])
 @pytest.mark.parametrize("holder", [slow_generator, slow_reader, exit_stack])
-@on_asyncio
+@on_each_asyncio
 async def test_loss_ends_the_block_with_lock_lost(holder, call):
     async with client_of(InlineServer()) as client:
         task = asyncio.create_task(holder(client.lock("/lock"), call))
@@ -71,7 +71,7 @@ async def test_loss_ends_the_block_with_lock_lost(holder, call):
         assert task.cancelling() == 0
 
 
-@on_asyncio
+@on_each_asyncio
 async def test_loss_cancels_the_new_reader_of_a_generator_and_not_its_first():
     async with client_of(InlineServer()) as client:
         rows = export(client.lock("/lock"), 600)
@@ -86,7 +86,7 @@ async def test_loss_cancels_the_new_reader_of_a_generator_and_not_its_first():
 
 
 @pytest.mark.parametrize("call", [inline, asyncio.ensure_future])
-@on_asyncio
+@on_each_asyncio
 async def test_loss_cancels_no_supervisor_of_a_reader_that_leaves_its_generator_open(call):
     async def read():
         await call(anext(rows))
@@ -103,7 +103,7 @@ async def test_loss_cancels_no_supervisor_of_a_reader_that_leaves_its_generator_
     assert [type(outcome) for outcome in outcomes] == [asyncio.CancelledError, type(None)]
 
 
-@on_asyncio
+@on_each_asyncio
 async def test_block_that_a_job_has_left_open_does_not_cancel_the_next_job():
     async def work(item):
         if item.value == b"first":
@@ -122,7 +122,7 @@ async def test_block_that_a_job_has_left_open_does_not_cancel_the_next_job():
 
 
 @pytest.mark.parametrize("way", ["check", "wait_lost", "should_stop"])
-@on_asyncio
+@on_each_asyncio
 async def test_supervisor_is_spared_if_another_task_looks_after_the_grant(way):
     async def watch():
         with suppress(LockLost):
@@ -144,7 +144,7 @@ async def test_supervisor_is_spared_if_another_task_looks_after_the_grant(way):
         assert watcher.result() is None
 
 
-@on_asyncio
+@on_each_asyncio
 async def test_close_does_not_cancel_its_own_task_for_a_block_that_was_left_open():
     stack = AsyncExitStack()
     async with client_of(InlineServer()) as client:

@@ -14,7 +14,7 @@ import anyio
 import pytest
 
 from coord_client import LockLost, WaitTimeout, connect, stop_on_signals, sync
-from tests.client.backends import on_asyncio, on_both_backends
+from tests.client.backends import on_each_asyncio, on_each_backend
 from tests.client.grants.kinds import GRANTS
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of
@@ -129,7 +129,7 @@ WORK = [
 
 @pytest.mark.parametrize("work", WORK)
 @pytest.mark.parametrize("next_holder", ["rival", "same object"])
-@on_asyncio
+@on_each_asyncio
 async def test_statement_ends_at_once_and_the_next_holder_waits(work, next_holder, caplog):
     server = InlineServer()
     async with client_of(server) as client, client_of(server) as rival:
@@ -147,7 +147,7 @@ async def test_statement_ends_at_once_and_the_next_holder_waits(work, next_holde
 
 
 @pytest.mark.parametrize(("seconds", "warnings"), [(5, 0), (25, 1)])
-@on_asyncio
+@on_each_asyncio
 async def test_long_wait_logs_one_warning_that_names_the_work(seconds, warnings, caplog):
     async with client_of(InlineServer()) as client:
         with suppress(KeyError):
@@ -160,7 +160,7 @@ async def test_long_wait_logs_one_warning_that_names_the_work(seconds, warnings,
 
 
 @pytest.mark.parametrize("work", WORK)
-@on_asyncio
+@on_each_asyncio
 async def test_function_of_a_partition_starts_again_after_its_leftovers(work):
     async def consume(partition):
         starts.append(anyio.current_time())
@@ -175,7 +175,7 @@ async def test_function_of_a_partition_starts_again_after_its_leftovers(work):
 
 
 @pytest.mark.parametrize("work", [failed_gather, timeout_in_shield])
-@on_asyncio
+@on_each_asyncio
 async def test_partition_that_is_stopped_during_that_wait_still_outlives_the_leftovers(work):
     async def consume(partition):
         paths.append(partition.path)
@@ -209,7 +209,7 @@ async def close_with(ending, step):
 
 
 @pytest.mark.parametrize("ending", [KeyError, SystemExit(3), "signal", "cancellation"])
-@on_asyncio
+@on_each_asyncio
 async def test_close_after_a_signal_or_an_error_cancels_the_rest_of_a_gather_after_5_s(ending, caplog):
     endless = asyncio.sleep(600)
 
@@ -218,12 +218,12 @@ async def test_close_after_a_signal_or_an_error_cancels_the_rest_of_a_gather_aft
 
 
 @pytest.mark.parametrize("ending", [None, SystemExit(0)])
-@on_asyncio
+@on_each_asyncio
 async def test_any_other_close_lets_the_rest_of_a_gather_finish(ending):
     assert await close_with(ending, upload(20)) == pytest.approx(20, abs=0.2)
 
 
-@on_asyncio
+@on_each_asyncio
 async def test_close_after_an_error_waits_for_the_shielded_step_of_a_task_that_it_cancels():
     async def pay():
         await asyncio.shield(upload(20))
@@ -233,7 +233,7 @@ async def test_close_after_an_error_waits_for_the_shielded_step_of_a_task_that_i
 
 
 @pytest.mark.parametrize("grant", GRANTS)
-@on_asyncio
+@on_each_asyncio
 async def test_each_grant_outlives_its_leftovers_and_the_close_waits_for_that(grant):
     server = InlineServer()
     async with client_of(server) as client:
@@ -248,7 +248,7 @@ async def test_each_grant_outlives_its_leftovers_and_the_close_waits_for_that(gr
     assert held.fence().path not in server.znodes
 
 
-@on_asyncio
+@on_each_asyncio
 async def test_all_locks_of_one_block_outlive_its_leftovers():
     async with client_of(InlineServer()) as client:
         with suppress(KeyError):
@@ -259,7 +259,7 @@ async def test_all_locks_of_one_block_outlive_its_leftovers():
         assert waits == pytest.approx([6.5, 6.5], abs=0.2)
 
 
-@on_asyncio
+@on_each_asyncio
 async def test_failed_job_is_retried_after_its_leftovers_and_keeps_its_error():
     async with client_of(InlineServer()) as client:
         queue = client.queue("/queue")
@@ -274,7 +274,7 @@ async def test_failed_job_is_retried_after_its_leftovers_and_keeps_its_error():
             assert (item.attempt, item.last_error) == (2, "KeyError")
 
 
-@on_asyncio
+@on_each_asyncio
 async def test_lock_is_free_at_once_after_a_block_that_has_cancelled_its_heartbeat():
     async with client_of(InlineServer()) as client:
         async with client.lock("/lock"):
@@ -286,7 +286,7 @@ async def test_lock_is_free_at_once_after_a_block_that_has_cancelled_its_heartbe
 
 
 @pytest.mark.parametrize("call", [lambda step: step, asyncio.ensure_future])
-@on_asyncio
+@on_each_asyncio
 async def test_lock_does_not_wait_for_a_leftover_that_waits_for_the_lock(call, caplog):
     async def save():
         async with client.lock("/lock", timeout=3):
@@ -307,7 +307,7 @@ async def test_lock_does_not_wait_for_a_leftover_that_waits_for_the_lock(call, c
     assert not errors_in(caplog)
 
 
-@on_asyncio
+@on_each_asyncio
 async def test_task_that_a_block_has_peeked_at_through_a_shield_stays_in_the_background():
     async with client_of(InlineServer()) as client:
         with suppress(KeyError):
@@ -352,7 +352,7 @@ async def service_with_leftovers():
     [idle_service, service_after_a_failed_group, service_after_a_group_that_fails_at_once, service_with_leftovers],
 )
 @pytest.mark.parametrize("end", ["error", "loss"])
-@on_asyncio
+@on_each_asyncio
 async def test_background_work_is_neither_awaited_nor_cancelled(service, end, caplog):
     server = InlineServer()
     async with client_of(server) as client:
@@ -372,7 +372,7 @@ async def test_background_work_is_neither_awaited_nor_cancelled(service, end, ca
 
 @pytest.mark.parametrize("is_eager", [False, True])
 @pytest.mark.parametrize("is_leader", [False, True])
-@on_asyncio
+@on_each_asyncio
 async def test_leftovers_of_background_work_do_not_keep_the_lock_around_it(is_leader, is_eager):
     async def serve(_=None):
         with suppress(KeyError):
@@ -392,7 +392,7 @@ async def test_leftovers_of_background_work_do_not_keep_the_lock_around_it(is_le
 
 
 @pytest.mark.parametrize(("max_hold", "bound"), [(None, 30.5), (3, 3), (600, 30.5)])
-@on_asyncio
+@on_each_asyncio
 async def test_bound_cancels_only_what_gather_has_abandoned(max_hold, bound, caplog):
     async def slow_cleanup():
         await upload(600, cleanup=100)
@@ -415,7 +415,7 @@ async def test_bound_cancels_only_what_gather_has_abandoned(max_hold, bound, cap
 
 
 @pytest.mark.parametrize("loss", ["deletion", "outage"])
-@on_asyncio
+@on_each_asyncio
 async def test_loss_during_the_wait_stops_what_gather_has_abandoned(loss, caplog):
     server = InlineServer()
     async with client_of(server) as client:
@@ -434,7 +434,7 @@ async def test_loss_during_the_wait_stops_what_gather_has_abandoned(loss, caplog
     assert len(errors_in(caplog)) == 1
 
 
-@on_asyncio
+@on_each_asyncio
 async def test_long_block_keeps_no_finished_task_alive():
     async def respawn(generations):
         await asyncio.sleep(1)
@@ -450,7 +450,7 @@ async def test_long_block_keeps_no_finished_task_alive():
         assert len(tasks) <= 2
 
 
-@on_both_backends
+@on_each_backend
 async def test_close_waits_for_the_cleanup_of_another_task():
     async def hold():
         with suppress(LockLost):

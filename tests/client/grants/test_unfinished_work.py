@@ -7,13 +7,13 @@ import anyio
 import pytest
 
 from coord_client import LockLost
-from tests.client.backends import on_asyncio, on_both_backends
+from tests.client.backends import on_each_asyncio, on_each_backend
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of
 
 
 @pytest.mark.parametrize("way", ["block", "lock_all", "acquire", "hand_over"])
-@on_both_backends
+@on_each_backend
 async def test_release_that_finds_its_znode_gone_raises_lock_lost(way):
     """The holder does not await between the deletion and its release, so it has not seen the event."""
     server = InlineServer()
@@ -37,7 +37,7 @@ async def test_release_that_finds_its_znode_gone_raises_lock_lost(way):
                     server.remove(held.znode)
 
 
-@on_both_backends
+@on_each_backend
 async def test_bare_release_in_a_block_frees_no_permit_of_another_task():
     async def acquire():
         permits.append(await semaphore.acquire())
@@ -59,7 +59,7 @@ async def test_bare_release_in_a_block_frees_no_permit_of_another_task():
         assert permits[0].lost
 
 
-@on_asyncio
+@on_each_asyncio
 async def test_bare_release_in_a_block_frees_a_permit_that_a_helper_task_has_acquired_for_the_caller():
     async with client_of(InlineServer()) as client:
         semaphore = client.lock("/permits", permits=2)
@@ -74,7 +74,7 @@ async def test_bare_release_in_a_block_frees_a_permit_that_a_helper_task_has_acq
     ("way", "is_kept"),
     [("should_stop", True), ("wait_for_stop", True), ("outer grant", True), ("consume", False), ("never asks", False)],
 )
-@on_both_backends
+@on_each_backend
 async def test_job_that_returns_after_it_was_told_to_stop_keeps_its_item_and_its_attempt(way, is_kept, caplog):
     async def work(item):
         if way == "wait_for_stop":
@@ -102,7 +102,7 @@ async def test_job_that_returns_after_it_was_told_to_stop_keeps_its_item_and_its
                 assert item.attempt == 1
 
 
-@on_both_backends
+@on_each_backend
 async def test_job_that_stops_a_lock_of_its_own_has_finished():
     async with client_of(InlineServer()) as client:
         queue = client.queue("/jobs")
@@ -115,7 +115,7 @@ async def test_job_that_stops_a_lock_of_its_own_has_finished():
 
 
 @pytest.mark.parametrize(("held_for", "most_calls", "warnings"), [(0, 15, 1), (1.25, 8, 0)])
-@on_both_backends
+@on_each_backend
 async def test_leader_that_keeps_giving_up_at_once_is_slowed_down(held_for, most_calls, warnings, caplog):
     async def lead(leadership):
         calls.append(leadership.token)

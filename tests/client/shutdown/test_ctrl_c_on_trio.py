@@ -1,10 +1,11 @@
 """Ctrl-C ends a program on trio without `stop_on_signals`, and frees its locks, whichever code it hits."""
 
+import importlib
 import inspect
 import signal
 import sys
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from types import CodeType, FrameType
 from typing import Any, Final
 
@@ -12,7 +13,8 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from coord_client import Client
+import coord_client
+from coord_client import Client, LockLost
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of
 
@@ -119,3 +121,44 @@ def test_ctrl_c_interrupts_work_that_never_awaits_and_ends_the_program(recipe: s
 
     assert run(program)
     assert steps == []
+
+
+def test_second_ctrl_c_ends_the_wait_of_the_close_and_leaves_a_busy_lock_to_expire() -> None:
+    async def hold(client: Client) -> None:
+        with suppress(LockLost):
+            async with client.lock("/lock"):
+                with trio.CancelScope(shield=True):
+                    await trio.sleep(3)
+                    was_connected.append(server.links[-1].is_open)
+                    trio.lowlevel.current_trio_token().run_sync_soon(signal.raise_signal, signal.SIGINT)
+                    await trio.sleep(1)
+                    was_connected.append(server.links[-1].is_open)
+
+    async def main() -> None:
+        async with trio.open_nursery() as nursery:
+            with suppress(KeyboardInterrupt):
+                async with client_of(server) as client:
+                    nursery.start_soon(hold, client)
+                    await trio.sleep(1)
+                    raise KeyboardInterrupt
+
+    server, was_connected = InlineServer(), list[bool]()
+    trio.run(main, clock=MockClock(autojump_threshold=0))
+
+    assert was_connected == [True, False]
+    assert server.children("/lock")
+
+
+def test_module_that_loads_after_the_first_connect_is_protected(tmp_path, monkeypatch) -> None:
+    async def program(client: Client) -> None:
+        module = importlib.import_module("coord_client.late")
+        del sys.modules["coord_client.late"], coord_client.late
+        is_protected.append(await module.ask())
+
+    (tmp_path / "late.py").write_text("import trio\nasync def ask(): return trio.lowlevel.currently_ki_protected()")
+    monkeypatch.setattr(coord_client, "__path__", [*coord_client.__path__, str(tmp_path)])
+    is_protected = list[bool]()
+
+    run(program)
+
+    assert is_protected == [True]

@@ -1,0 +1,318 @@
+"""A close frees no grant while another task is still in its block. `test_sync_closing.py` has the same for threads."""
+
+import asyncio
+import logging
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+
+import anyio
+import pytest
+
+from coord_client import ClientClosed, LockLost
+from coord_client._connecting import open_client
+from coord_protocol.records import ACL, Permission
+from tests.client.backends import on_backends, on_each_asyncio, on_each_backend
+from tests.client.grants.kinds import GRANTS
+from tests.client.inline_server import InlineServer
+from tests.client.opening import client_of
+
+
+async def take_a_step(seconds):
+    """Wait like a call in a thread, which no cancellation ends."""
+    ends_at = anyio.current_time() + seconds
+    while anyio.current_time() < ends_at:
+        with anyio.CancelScope(shield=True), suppress(asyncio.CancelledError):
+            await anyio.sleep_until(ends_at)
+
+
+async def busy_holder(grant, seconds):
+    with suppress(LockLost, ClientClosed):
+        async with grant:
+            await take_a_step(seconds)
+
+
+@asynccontextmanager
+async def closing_beside(server, *holders, opening=None):
+    """Start the holders, and close the client 1 s later. Yield the seconds that the close has taken."""
+    async with anyio.create_task_group() as tasks:
+        async with opening or client_of(server) as client:
+            await client.queue("/queue").put(b"")
+            for holder in holders:
+                tasks.start_soon(holder, client)
+            await anyio.sleep(1)
+            began_at = anyio.current_time()
+        yield anyio.current_time() - began_at
+
+
+def list_ephemerals(server):
+    return [path for session in server.sessions.values() for path in session.znodes]
+
+
+def find_expiry_warnings(caplog):
+    return [message for message in caplog.messages if "to expire" in message]
+
+
+@pytest.mark.parametrize("grant", GRANTS)
+@on_backends("trio", "asyncio")
+async def test_close_waits_for_the_step_of_any_grant(grant, caplog):
+    server = InlineServer()
+    async with closing_beside(server, lambda client: busy_holder(grant(client), 4)) as seconds:
+        assert 3 <= seconds < 3.2
+        assert not server.sessions
+
+    assert not find_expiry_warnings(caplog)
+    assert "waits for" not in caplog.text
+
+
+@pytest.mark.parametrize("grant", [GRANTS[0], *(pytest.param(each, marks=pytest.mark.ci) for each in GRANTS[1:])])
+@on_each_backend
+async def test_grant_that_is_still_in_use_after_30_s_is_left_to_expire(grant, caplog):
+    server = InlineServer()
+    async with closing_beside(server, lambda client: busy_holder(grant(client), 33)) as seconds:
+        assert 30 <= seconds < 30.2
+        assert len(list_ephemerals(server)) == 1
+
+    assert len(list_ephemerals(server)) == 1
+    assert caplog.text.count("waits for") == 1
+    [warning] = find_expiry_warnings(caplog)
+    assert "the task " in warning
+
+
+@on_backends("trio")
+async def test_waits_for_several_blocks_overlap_and_share_their_warnings(caplog):
+    server = InlineServer()
+    holders = [lambda client, n=n: busy_holder(client.lock(f"/lock{n}"), n) for n in (40, 20, 41)]
+    async with closing_beside(server, *holders) as seconds:
+        assert 30 <= seconds < 30.2
+        assert sorted(path.split("/")[1] for path in list_ephemerals(server)) == ["lock40", "lock41"]
+
+    [warning] = find_expiry_warnings(caplog)
+    assert "/lock40" in warning
+    assert "/lock41" in warning
+
+
+@pytest.mark.parametrize(("max_hold", "waits", "is_kept"), [(4, 3, False), (60, 30, True)])
+@on_backends("trio", "asyncio")
+async def test_max_hold_ends_the_wait_and_frees_the_lock(max_hold, waits, is_kept):
+    server = InlineServer()
+    holder = lambda client: busy_holder(client.lock("/lock", max_hold=max_hold), waits + 2)  # noqa: E731
+    async with closing_beside(server, holder) as seconds:
+        assert waits - 0.1 < seconds < waits + 0.2
+        assert bool(list_ephemerals(server)) == bool(server.sessions) == is_kept
+
+
+@pytest.mark.parametrize("trouble", [None, "no connection", "no permission"])
+@on_backends("trio")
+async def test_close_gives_back_all_but_the_grant_in_use(trouble):
+    async def own_much(client):
+        await client.create("/protected")
+        for path in "/protected/first", *(f"/ephemeral{n}" for n in range(3)):
+            await client.create(path, ephemeral=True)
+        await client.lock("/acquired").acquire()
+        if trouble == "no permission":
+            await client.set_acl("/protected", [ACL(Permission.READ, "world", "anyone")])
+        with suppress(ClientClosed):
+            await client.lock("/busy").acquire()
+
+    async def reconnect_late(client):
+        await anyio.sleep(30.9)
+        if trouble == "no connection":
+            server.is_silent = True
+            server.cut_all()
+            await anyio.sleep(0.3)
+            server.heal()
+
+    server = InlineServer()
+    server.create("/app")
+    opening = open_client("a/app", dial=server.dial)
+    holders = lambda client: busy_holder(client.lock("/busy"), 40), own_much, reconnect_late
+    async with closing_beside(server, *holders, opening=opening) as seconds:
+        left = sorted(path.split("/")[2] for path in list_ephemerals(server))
+
+    assert left == (["busy", "protected"] if trouble == "no permission" else ["busy"])
+    assert seconds < 30.9
+
+
+@on_backends("trio")
+async def test_close_keeps_the_grant_of_a_function_that_outlasts_its_shutdown():
+    async def lead(client):
+        async def work(_):
+            await take_a_step(70)
+
+        with suppress(LockLost, ClientClosed):
+            await client.election("/leader").run(work)
+
+    server = InlineServer()
+    async with closing_beside(server, lead) as seconds:
+        assert 57 <= seconds < 57.2
+        assert len(list_ephemerals(server)) == 1
+
+
+@pytest.mark.parametrize(("step", "is_kept"), [(10, False), (40, True)])
+@on_each_asyncio
+async def test_leftovers_count_as_their_block(step, is_kept, caplog):
+    async def holder(client):
+        with suppress(LockLost):
+            async with client.lock("/lock"):
+                await asyncio.shield(asyncio.sleep(step))
+
+    server = InlineServer()
+    async with closing_beside(server, holder) as seconds:
+        assert min(step - 1, 30) <= seconds < min(step - 1, 30) + 0.3
+        assert bool(list_ephemerals(server)) == is_kept
+        await asyncio.sleep(10)
+
+    assert len(find_expiry_warnings(caplog)) == is_kept
+    assert not [record for record in caplog.records if record.levelno == logging.ERROR]
+
+
+@pytest.mark.parametrize(("cleanup", "is_kept"), [(0.5, False), (20, True)])
+@pytest.mark.parametrize("is_leftover", [False, True])
+@on_backends("asyncio")
+async def test_close_waits_only_the_cleanup_time_once_asyncio_cancels_all_tasks(cleanup, is_kept, is_leftover):
+    """That is what `asyncio.run` does after a second Ctrl-C."""
+
+    async def step():
+        await take_a_step(3 + cleanup)
+
+    async def holder(client):
+        async with client.lock("/lock"):
+            await (asyncio.shield(step()) if is_leftover else step())
+
+    async def program():
+        async with client_of(server) as client:
+            holders.append(asyncio.create_task(holder(client)))
+            await asyncio.sleep(1)
+
+    server, holders = InlineServer(), []
+    asyncio.create_task(program())  # noqa: RUF006
+    await asyncio.sleep(3)
+    for task in (others := asyncio.all_tasks() - {asyncio.current_task()}):
+        task.cancel()
+    await asyncio.sleep(1.9)
+
+    assert not any(link.is_open for link in server.links)
+    assert bool(list_ephemerals(server)) == is_kept
+    await asyncio.gather(*others, *holders, return_exceptions=True)
+
+
+# Blocks in which no other task runs.
+
+
+@pytest.mark.parametrize("is_wrapped", [False, True])
+@on_each_backend
+async def test_block_that_closes_its_own_client_is_cancelled_and_frees_its_lock(is_wrapped):
+    @asynccontextmanager
+    async def wrapped(lock):
+        async with lock:
+            yield
+
+    server, stack = InlineServer(), AsyncExitStack()
+    lock = (await stack.enter_async_context(client_of(server))).lock("/lock")
+    began_at = anyio.current_time()
+    with pytest.raises(LockLost):  # noqa: PT012
+        async with wrapped(lock) if is_wrapped else lock:
+            await stack.aclose()
+            await anyio.sleep(600)
+
+    assert anyio.current_time() - began_at < 0.1
+    await anyio.sleep(0.1)
+    assert not server.sessions
+
+
+@on_each_asyncio
+async def test_generator_that_closes_its_own_client_is_cancelled():
+    async def rows():
+        async with client.lock("/lock"):
+            await stack.aclose()
+            await anyio.sleep(600)
+            yield
+
+    server, stack = InlineServer(), AsyncExitStack()
+    client = await stack.enter_async_context(client_of(server))
+    with pytest.raises(LockLost):
+        await anext(rows())
+
+    await anyio.sleep(0.1)
+    assert not server.sessions
+
+
+@on_backends("trio")
+async def test_task_of_a_block_does_not_wait_for_that_block_and_leaves_its_lock_to_expire():
+    server, stack = InlineServer(), AsyncExitStack()
+    client = await stack.enter_async_context(client_of(server))
+    began_at = anyio.current_time()
+    with pytest.raises(LockLost):
+        async with client.lock("/lock"), anyio.create_task_group() as tasks:
+            tasks.start_soon(stack.aclose)
+
+    assert anyio.current_time() - began_at < 1.2
+    assert len(list_ephemerals(server)) == 1
+
+
+async def read_rows(client):
+    async with client.lock("/lock"):
+        yield
+
+
+@pytest.mark.parametrize("generator", ["dropped", "kept", "nested"])
+@on_each_asyncio
+async def test_break_from_a_generator_cancels_no_close_and_delays_none(generator, caplog):
+    async def read_pages(client):
+        async for row in read_rows(client):
+            yield row
+
+    server = InlineServer()
+    async with client_of(server) as client:
+        rows = read_pages(client) if generator == "nested" else read_rows(client)
+        await anext(rows)
+        if generator != "kept":
+            del rows
+        began_at = anyio.current_time()
+
+    assert anyio.current_time() - began_at < 0.1
+    assert not server.sessions
+    assert len(caplog.records) == (generator == "kept")
+    await asyncio.sleep(0.5)
+
+
+@on_each_asyncio
+async def test_close_waits_for_the_cleanup_of_a_dropped_generator():
+    async def read_rows(client):
+        async with client.lock("/lock"):
+            try:
+                yield
+            finally:
+                await asyncio.sleep(4)
+                held_during_cleanup.extend(list_ephemerals(server))
+
+    server, held_during_cleanup = InlineServer(), []
+    async with client_of(server) as client:
+        await anext(read_rows(client))
+    await asyncio.sleep(4)
+
+    assert len(held_during_cleanup) == 1
+
+
+@on_each_asyncio
+async def test_block_whose_task_has_ended_gets_only_the_cleanup_time():
+    """A task that the client does not know may be running the block."""
+    server = InlineServer()
+    async with client_of(server) as client:
+        rows = read_rows(client)
+        await asyncio.create_task(anext(rows))
+        began_at = anyio.current_time()
+
+    assert 1 <= anyio.current_time() - began_at < 1.2
+    assert not server.sessions
+
+
+@on_each_asyncio
+async def test_close_waits_for_the_task_that_has_taken_over_a_block():
+    async def holder(client):
+        with suppress(LockLost):
+            async with AsyncExitStack() as stack:
+                await asyncio.gather(stack.enter_async_context(client.lock("/lock")))
+                await take_a_step(6)
+
+    async with closing_beside(InlineServer(), holder) as seconds:
+        assert 5 <= seconds < 5.2

@@ -1,0 +1,155 @@
+"""Neither a close nor the interpreter's exit frees a grant while another thread is still in its block."""
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager, suppress
+
+import pytest
+
+from coord_client import LockLost
+from coord_client._grants import grant, leftovers
+from coord_client.sync import _exit, _process
+from tests.client.inline_server import InlineServer
+from tests.client.opening import open_sync_client
+from tests.waiting import WAIT_TIMEOUT, wait_until
+
+
+@pytest.fixture
+def server():
+    return InlineServer()
+
+
+@pytest.fixture
+def client(server, monkeypatch):
+    """A client with a portal of its own, so that `_process._stop` can stand for the interpreter's exit."""
+    monkeypatch.setattr(_process, "_processes", {})
+    yield open_sync_client("a", dial=server.dial)
+    _process._stop()
+
+
+@pytest.fixture
+def short_cleanup(monkeypatch):
+    monkeypatch.setattr(grant, "CLEANUP_AFTER_LOSS", 0.05)
+
+
+@contextmanager
+def in_block(block, work=lambda held, may_end: may_end.wait(WAIT_TIMEOUT)):
+    """Keep a thread in `block`, and keep it alive after that block."""
+    began, may_end = threading.Event(), threading.Event()
+
+    def run():
+        with suppress(LockLost, SystemExit), block as held:
+            began.set()
+            work(held, may_end)
+        may_end.wait(WAIT_TIMEOUT)
+
+    thread = threading.Thread(target=run, name="exporter", daemon=True)
+    thread.start()
+    try:
+        assert began.wait(WAIT_TIMEOUT)
+        yield
+    finally:
+        may_end.set()
+        thread.join()
+
+
+def list_locks(server):
+    return [path.split("/")[1] for session in server.sessions.values() for path in session.znodes]
+
+
+@pytest.mark.parametrize("end", ["close", "exit", "second Ctrl-C"])
+@pytest.mark.usefixtures("short_cleanup")
+def test_lock_of_a_busy_thread_is_left_to_expire_and_all_else_is_freed(end, server, client, monkeypatch, caplog):
+    monkeypatch.setattr(leftovers, "MAX_LINGER", 0.1 if end == "close" else 600)
+    client.create("/ephemeral", ephemeral=True)
+    client.lock("/acquired").acquire()
+
+    with suppress(LockLost), client.lock("/own"), in_block(client.lock("/busy")):
+        if end == "second Ctrl-C":
+            _process.get_portal().call(_process.get_portal().abort_stops)
+        (_process._stop if end == "exit" else client.close)()
+        locks = list_locks(server)
+
+    assert locks == ["busy"]
+    [warning] = [message for message in caplog.messages if "to expire" in message]
+    assert "exporter" in warning
+
+
+@pytest.mark.usefixtures("short_cleanup")
+def test_close_in_an_exit_handler_waits_only_the_cleanup_time(server, client, monkeypatch):
+    monkeypatch.setattr(leftovers, "MAX_LINGER", 600)
+    with in_block(client.lock("/busy")), monkeypatch.context() as patch:
+        ended = threading.Thread(target=int)
+        patch.setattr(threading, "main_thread", lambda: ended)
+        patch.setattr(threading, "enumerate", list)
+
+        client.close()
+
+        assert list_locks(server) == ["busy"]
+
+
+def test_exit_waits_for_a_cleanup_with_a_long_margin(server, client, monkeypatch):
+    monkeypatch.setattr(_exit, "STOP_TIMEOUT", 0.0)
+    monkeypatch.setattr(grant, "CLEANUP_AFTER_LOSS", WAIT_TIMEOUT)
+
+    def clean_up(held, may_end):
+        with suppress(SystemExit):
+            held.sleep(600)
+        wait_until(lambda: held._target.lost)
+        may_end.wait(0.05)
+        locks.extend(list_locks(server))
+
+    locks = []
+    with in_block(client.lock("/busy"), clean_up):
+        _process._stop()
+
+        assert locks == ["busy"]
+        assert not server.sessions
+
+
+@pytest.mark.parametrize("end", ["close", "exit"])
+def test_thread_that_sleeps_in_its_grant_hands_over_at_once(end, server, client):
+    with in_block(client.election("/leader"), lambda held, _: held.sleep(600)):
+        (_process._stop if end == "exit" else client.close)()
+
+        assert not server.sessions
+
+
+@pytest.mark.parametrize("is_watched", [False, True])
+@pytest.mark.usefixtures("short_cleanup")
+def test_block_whose_thread_has_ended_is_in_use_only_if_another_thread_checks_it(
+    is_watched, server, client, monkeypatch
+):
+    monkeypatch.setattr(leftovers, "MAX_LINGER", 0.1)
+    stack = ExitStack()
+    with ThreadPoolExecutor(1) as dependencies, ThreadPoolExecutor(1) as endpoints:
+        held = dependencies.submit(stack.enter_context, client.lock("/lock")).result()
+        endpoints.submit(held.check if is_watched else int).result()
+        dependencies.shutdown()
+
+        client.close()
+
+    assert list_locks(server) == (["lock"] if is_watched else [])
+
+
+def test_generator_is_closed_silently_after_its_reader_has_closed_the_client(server, client):
+    def read_rows():
+        with client.lock("/lock"):
+            yield
+
+    rows = read_rows()
+    next(rows)
+
+    client.close()
+    rows.close()
+
+    assert not server.sessions
+
+
+def test_function_that_closes_its_own_client_frees_its_grant(server, client):
+    has_closed = threading.Event()
+
+    with client.election("/leader").running(lambda _: (client.close(), has_closed.set())):
+        assert has_closed.wait(WAIT_TIMEOUT)
+
+    assert not server.sessions
