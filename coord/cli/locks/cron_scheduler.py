@@ -15,7 +15,7 @@ from coord.cli.locks.crontab import Job
 from coord.cli.locks.job_runs import extend_max_hold
 from coord.cli.locks.run_options import LockOptions
 from coord_client import Client, Run
-from coord_client.recipes.once import MAX_INTERVAL, Cron, announce
+from coord_client.recipes.once import MAX_INTERVAL, Cron, PeriodicJob, announce
 from coord_protocol.errors import ClientClosed, CoordError
 from coord_protocol.exception_groups import raising_first_error
 
@@ -39,6 +39,8 @@ class Scheduler:
         self._changed = trio.Event()
         self._newest: dict[str, Job] = {}
         """Last version of each job. A removed job still runs if its claim was in flight."""
+        self._loaded_at: dict[str, float] = {}
+        """Time at which each `Timing` was loaded that has had no call yet. Its ticks count from then."""
         self._calls: dict[str, trio.CancelScope] = {}
         """Scope of the current call of each job that has a task."""
 
@@ -49,6 +51,9 @@ class Scheduler:
                 self._log(path, f"removed here; it becomes overdue until `coord rm -r {path}` deletes it")
             if path in self._calls and (path not in jobs or jobs[path].timing != old.timing):
                 self._calls[path].cancel()
+        for path, job in jobs.items():
+            if path not in self.jobs or job.timing != self.jobs[path].timing:
+                self._loaded_at[path] = trio.current_time()
         self.jobs = jobs
         self._newest |= jobs
         self._changed.set()
@@ -85,7 +90,7 @@ class Scheduler:
             del self._calls[path]
 
     async def _announce_changes(self, client: Client, job: Job) -> None:
-        """Store a reloaded schedule while the call with the old one waits for its run, or its ticks would be lost."""
+        """Store a reloaded schedule while the call with the old one waits for its run, so that the tools see it."""
         while not self.is_stopping:
             newest = self.jobs.get(job.path, job)
             if newest.timing == job.timing:
@@ -105,17 +110,21 @@ class Scheduler:
             last_error = ""
             await self._run_job(client, self._newest[job.path]._replace(timing=timing), run)
 
+        periodic_job = PeriodicJob[Run](
+            client=client,
+            path=job.path,
+            interval=timing.expression,
+            tz=timing.tz,
+            wait=True,
+            timeout=MAX_INTERVAL,  # without a timeout, a full quota or disk would cause a silent wait
+            max_hold=extend_max_hold(timing.max_hold, self._options, client),
+            max_late=timing.max_late,
+            grace_period=MAX_INTERVAL,
+            started_at=self._loaded_at.pop(job.path, None),
+        )
         while True:
             try:
-                await client.once_per(
-                    job.path,
-                    timing.expression,
-                    tz=timing.tz,
-                    timeout=MAX_INTERVAL,  # without a timeout, a full quota or disk would cause a silent wait
-                    max_hold=extend_max_hold(timing.max_hold, self._options, client),
-                    max_late=timing.max_late,
-                    grace_period=MAX_INTERVAL,
-                ).run(work)
+                await periodic_job.run(work)
             except ClientClosed:
                 raise
             except CoordError as error:

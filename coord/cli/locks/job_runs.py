@@ -14,7 +14,7 @@ from coord.cli.locks.lock import RunCommand
 from coord.cli.locks.run_options import LockOptions
 from coord_client import Client, Held, Run
 from coord_client._grants.grant import min_margin
-from coord_client.recipes.once import JOB_ATTRIBUTE
+from coord_client.recipes.once import JOB_ATTRIBUTE, STOPPED, build_environment
 from coord_protocol.printable import printable
 
 STOP_TOLERANCE: Final = 0.1  # seconds; the timer of --max-hold starts a moment before the command
@@ -28,7 +28,7 @@ def extend_max_hold(max_hold: float | None, options: LockOptions, client: Client
 
 
 async def supervise_run(max_hold: float | None, run: Held, run_command: RunCommand) -> CommandEnded:
-    """Tell the command its tick, and record its failure."""
+    """Tell the command its tick, stop it at an operator's request, and record its failure."""
     assert isinstance(run, Run)
     started_at = trio.current_time()
 
@@ -39,11 +39,13 @@ async def supervise_run(max_hold: float | None, run: Held, run_command: RunComma
             raise Failure(f"{run.path}: the command was {reason}", ExitCode.LOST)
 
     try:
-        ended = await run_command({"COORD_SCHEDULED_AT": run.scheduled_at.isoformat(timespec="seconds")})
+        ended = await run_command(build_environment(run), run._stopped.wait)
     finally:
         if run.lost:  # for example because the command has ignored SIGTERM
             fail_if_overrun()
 
+    if run._stopped.is_set():
+        raise Failure(f"{run.path}: {STOPPED}", ExitCode.LOST)
     if ended.was_lock_expiring:
         fail_if_overrun()
         run.record_failure("stopped because the session could not be confirmed")
