@@ -2,11 +2,14 @@
 
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
+from typing import Any
 
 import pytest
 import trio
 
 from coord.admin import Admin
+from coord.admin.history.pages import Coverage, HistoryReader
+from coord.admin.history.results import Gap
 from coord.admin.jobs.pausing import set_paused
 from coord.admin.jobs.runs import read_runs
 from coord.admin.jobs.search import scan_jobs
@@ -272,3 +275,20 @@ async def test_job_whose_data_was_overwritten_is_found_and_unreadable() -> None:
         assert scan.jobs[PATH].is_unreadable
         with pytest.raises(InvalidRecord):
             await read_runs(scene.operator, PATH, 1)
+
+
+async def test_ticks_from_before_the_history_are_unknown_and_not_missed(monkeypatch: pytest.MonkeyPatch) -> None:
+    """After a restore, the history begins two days after the last claim."""
+    read = HistoryReader.read
+
+    async def read_with_gap(*arguments: Any, **options: Any) -> Coverage:
+        return (await read(*arguments, **options))._replace(gap=Gap(1, TICK + 2 * DAY + MINUTE))
+
+    async with open_scene() as scene:
+        await scene.run()
+        await scene.world.jump_clock(TICK + 4 * DAY + 30 * MINUTE)
+        monkeypatch.setattr(HistoryReader, "read", read_with_gap)
+
+        assert (await list_rows(scene))[1:] == [("missed", 3, 3), ("overdue", 4)]
+        await scene.run()
+        assert (await list_rows(scene))[1:] == [("missed", 3, 3), ("succeeded", 4)]

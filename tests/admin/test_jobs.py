@@ -172,7 +172,9 @@ async def test_refused_outcome_hides_no_result_and_keeps_no_lock(
 
 
 @pytest.mark.parametrize(("outage", "problems"), [(4, ()), (60, (JobProblem.FAILED,))])
-async def test_close_waits_for_the_outcome_while_the_session_lasts(outage: float, problems: object) -> None:
+async def test_close_waits_for_the_outcome_while_the_session_lasts(
+    outage: float, problems: object, caplog: pytest.LogCaptureFixture
+) -> None:
     async def restart_later() -> None:
         await trio.sleep(outage)
         scene.world.start(1)
@@ -187,6 +189,7 @@ async def test_close_waits_for_the_outcome_while_the_session_lasts(outage: float
         await trio.sleep(15)
 
         assert (await scene.read()).problems == problems
+        assert any(TICK.isoformat() in message for message in caplog.messages) == bool(problems)
 
 
 async def test_outcome_does_not_bring_back_a_deleted_job() -> None:

@@ -1,6 +1,7 @@
 """Run a command as one run of a periodic job: its time limit, its outcome, and the job's warnings."""
 
 import logging
+import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
@@ -14,7 +15,8 @@ from coord.cli.locks.lock import RunCommand
 from coord.cli.locks.run_options import LockOptions
 from coord_client import Client, Held, Run
 from coord_client._grants.grant import min_margin
-from coord_client.recipes.once import JOB_ATTRIBUTE, STOPPED, build_environment
+from coord_client.recipes.once import JOB_ATTRIBUTE, RUNS_VARIABLE, STOPPED
+from coord_protocol.paths import split
 from coord_protocol.printable import printable
 
 STOP_TOLERANCE: Final = 0.1  # seconds; the timer of --max-hold starts a moment before the command
@@ -38,8 +40,10 @@ async def supervise_run(max_hold: float | None, run: Held, run_command: RunComma
             run.record_failure(reason)
             raise Failure(f"{run.path}: the command was {reason}", ExitCode.LOST)
 
+    runs = " ".join([*os.environ.get(RUNS_VARIABLE, "").split(), split(run.znode)[1]])
+    variables = {"COORD_SCHEDULED_AT": run.scheduled_at.isoformat(timespec="seconds"), RUNS_VARIABLE: runs}
     try:
-        ended = await run_command(build_environment(run), run._stopped.wait)
+        ended = await run_command(variables, run._stopped.wait)
     finally:
         if run.lost:  # for example because the command has ignored SIGTERM
             fail_if_overrun()

@@ -83,3 +83,20 @@ async def test_page_says_when_it_leaves_out_idle_queues(coord_address: str, monk
 
     assert "left out" not in pages[0]
     assert "left out" in pages[-1]
+
+
+async def test_failed_job_is_listed_although_idle_ones_fill_the_page(
+    coord_address: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(summaries, "MAX_IDLE_RECIPES", 2)
+    follower = HistoryFollower()
+    async with connect(coord_address) as client:
+        for path in "/a", "/b", "/the last":
+            async with client.once_per(path, 3600) as run:
+                if run and path == "/the last":
+                    run.record_failure("disk full")
+            view = await sample(client)
+            await follower.update([client], view, TEST_TIMEOUT)
+
+    ((_, text),) = [trouble for row in follower.add_to(view).rows for trouble in row.summary.job_trouble]
+    assert "`coord job run '/the last'`" in text

@@ -1,6 +1,5 @@
 """Tests of the ticks that a worker catches up, passes over, or must not repeat."""
 
-import re
 from contextlib import suppress
 from datetime import timedelta
 from functools import partial
@@ -10,7 +9,8 @@ import trio
 
 from coord_client import LockLost, WaitTimeout
 from coord_client.recipes.once import Cron, PeriodicJob, announce, repeat_now
-from coord_client.recipes.once._rules import claim_tick, decide
+from coord_client.recipes.once._claims import claim_tick
+from coord_client.recipes.once._rules import decide
 from coord_protocol.jobs import PAUSED_MS, Claim
 from coord_protocol.requests import OpCode
 from tests.client.recipes.periodic import DAY, HOUR, NIGHTLY, PATH, SECOND, TICK, call, read_claim, world_at
@@ -92,7 +92,7 @@ async def test_standby_does_not_repeat_a_tick_after_a_reset(sees_claim, deletes)
 def test_local_time_runs_once_under_two_releases_of_tzdata(expression, after, claims):
     tick_ms = int((TICK - HOUR).timestamp() * 1000)
     cron = Cron(expression)
-    stored = claim_tick(cron, Claim(), tick_ms, now_ms=tick_ms, worker="ann")._replace(utc_offset="+0100")
+    stored = claim_tick(cron, Claim(schedule=cron.schedule), tick_ms, now_ms=tick_ms)._replace(utc_offset="+0100")
     now_ms = tick_ms + after // timedelta(milliseconds=1)
 
     assert decide(cron, stored, called_ms=tick_ms, now_ms=now_ms, waits=True).claims == claims
@@ -119,19 +119,6 @@ async def test_worker_behind_a_long_run_names_each_tick_once(caplog):
             await trio.sleep(35)
 
     assert [sum(tick in message for message in caplog.messages) for tick in ("02:30:10", "02:30:20")] == [1, 1]
-
-
-async def test_ticks_behind_a_lock_are_not_blamed_on_an_earlier_outage(caplog):
-    async with world_at(TICK - SECOND) as (world, client), trio.open_nursery() as tasks:
-        standby = await world.connect()
-        await call(client, "*/10 * * * * *", wait=True)
-        await trio.sleep(35)
-        async with client.lock(f"{PATH}/lock"):
-            tasks.start_soon(partial(call, standby, "*/10 * * * * *", wait=True))
-            await trio.sleep(30)
-
-    named = [re.findall(r"02:3\d:\d\d", message) for message in caplog.messages]
-    assert named == [["02:30:30"], ["02:30:40"], ["02:30:50"], ["02:30:10", "02:30:20"]]
 
 
 async def test_tick_past_max_late_is_skipped_with_one_warning(caplog):
@@ -163,7 +150,7 @@ async def test_tick_past_max_late_gets_one_warning_after_a_wait_for_an_earlier_t
             await world.jump_clock(340 * SECOND)
             await trio.sleep(150)
 
-    assert [sum(tick in message for message in caplog.messages) for tick in ("02:35:00", "02:40:00")] == [1, 1]
+    assert ["02:40:00" in message for message in caplog.messages] == [True]
 
 
 async def test_caller_behind_a_run_gives_up_at_max_late_and_force_ignores_it():
@@ -259,7 +246,7 @@ async def test_standby_warns_once_if_the_lock_becomes_free_just_after_the_next_t
             nursery.start_soon(partial(call, standby, "*/10 * * * * *", wait=True))
             await trio.sleep((TICK - world.now).total_seconds() + 10.15)
 
-    assert sum("still held the lock" in message for message in caplog.messages) == 1
+    assert ["02:30:00" in message for message in caplog.messages] == [True]
 
 
 async def test_claim_names_a_dead_worker_as_the_cause_of_missed_ticks(caplog):
@@ -272,5 +259,5 @@ async def test_claim_names_a_dead_worker_as_the_cause_of_missed_ticks(caplog):
         await trio.sleep(5)
 
         assert await wait_briefly(client, "*/5 * * * * *")
-        assert ["ann" in message for message in caplog.messages if "missed:" in message] == [True]
+        assert ["ann" in message for message in caplog.messages if "02:30:05" in message] == [True]
         world.heal()

@@ -20,7 +20,7 @@ from tests.client.client_world import ClientWorld, in_every_way
 from tests.client.inline_server import InlineServer
 from tests.client.lost_answers import at_every_write
 from tests.client.opening import client_of
-from tests.client.recipes.periodic import DAY, HOUR, NIGHTLY, PATH, SECOND, TICK, call, world_at
+from tests.client.recipes.periodic import DAY, HOUR, NIGHTLY, PATH, SECOND, TICK, call, read_claim, world_at
 from tests.core.world import World
 from tests.tiers import seeds
 
@@ -181,13 +181,15 @@ async def test_no_tick_runs_again_after_a_jump_back(caplog: pytest.LogCaptureFix
 async def test_forced_run_repeats_the_latest_tick_and_leaves_the_next(cron: Cron | None) -> None:
     async with world_at(TICK) as (world, client):
         await call(client)
-        claim = await client.get(PATH)
+        claim = await read_claim(client)
         await world.jump_clock(TICK + DAY - 2 * SECOND)
 
         async with repeat_now(client, PATH, cron, max_hold=None, grace_period=0) as run:
             assert run.scheduled_at == TICK
 
-        assert (await client.get(PATH)).data == claim.data
+        forced = await read_claim(client)
+        assert (forced.tick_ms, forced.due, forced.forced_ms) == (claim.tick_ms, claim.due, claim.tick_ms)
+        assert forced.last_run > claim.last_run
         assert await call(client) == TICK + DAY
 
 

@@ -242,6 +242,7 @@ tests:
       - {series: 'coord_periodic_jobs{instance="b", subtree="/failed", state="failed"}', values: 1x20}
       - {series: 'coord_periodic_jobs{instance="b", subtree="/hanging", state="hanging"}', values: 1x20}
       - {series: 'coord_periodic_jobs{instance="b", subtree="/overdue", state="overdue"}', values: 2x20}
+      - {series: 'coord_periodic_jobs{instance="b", subtree="/disputed", state="disputed"}', values: 1x20}
       - {series: 'coord_periodic_jobs{instance="b", subtree="/changing", state="hanging"}', values: 1x12 0x7}
       - {series: 'coord_periodic_jobs{instance="b", subtree="/changing", state="failed"}', values: 0x12 1x7}
       - {series: 'coord_periodic_jobs{instance="b", subtree="/good", state="ok"}', values: 1x20}
@@ -257,6 +258,24 @@ tests:
           - {labels: '{alertname="CoordPeriodicJobInTrouble", subtree="/hanging"}', value: 1}
           - {labels: '{alertname="CoordPeriodicJobInTrouble", subtree="/overdue"}', value: 1}
           - {labels: '{alertname="CoordPeriodicJobInTrouble", subtree="/changing"}', value: 1}
+          - {labels: '{alertname="CoordPeriodicJobInTrouble", subtree="/disputed"}', value: 1}
+
+  # No job of /mostly or /rarely fails for five minutes. A second job of /second breaks, and one of /repaired recovers.
+  - interval: 1m
+    input_series:
+      - {series: 'coord_info{instance="good"}', values: 1x30}
+      - {series: 'coord_periodic_jobs{instance="a", subtree="/mostly", state="failed"}', values: 1x2 0 1x2 0 1x2 0 1x2 0 1x2 0 1x2 0 1x2 0}
+      - {series: 'coord_periodic_jobs{instance="a", subtree="/rarely", state="failed"}', values: 0x2 1 0x2 1 0x2 1 0x2 1 0x2 1 0x2 1 0x2 1}
+      - {series: 'coord_periodic_jobs{instance="a", subtree="/second", state="failed"}', values: 1x19 2x10}
+      - {series: 'coord_periodic_jobs{instance="a", subtree="/repaired", state="failed"}', values: 2x19 1x10}
+    promql_expr_test:
+      - expr: count by (alertname, subtree, jobs) (ALERTS{alertstate="firing"})
+        eval_time: 27m
+        exp_samples:
+          - {labels: '{alertname="CoordPeriodicJobFailsOften", subtree="/mostly"}', value: 1}
+          - {labels: '{alertname="CoordMorePeriodicJobsInTrouble", subtree="/second", jobs="2"}', value: 1}
+          - {labels: '{alertname="CoordPeriodicJobInTrouble", subtree="/second"}', value: 1}
+          - {labels: '{alertname="CoordPeriodicJobInTrouble", subtree="/repaired"}', value: 1}
 
   # The leadership moves from a to b while a lock is stuck. Member c is partitioned, and has an old state.
   - interval: 1m

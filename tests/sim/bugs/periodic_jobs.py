@@ -5,12 +5,13 @@ from typing import Any
 
 import pytest
 
-from coord_client import Run
+from coord.admin.jobs import running
+from coord_client import Run, Set
 from coord_client.recipes._common.runner import Runner
-from coord_client.recipes.once import _periods, _rules, _run
+from coord_client.recipes.once import STOPPED, _rules, _run, _steps
 from coord_client.recipes.once._view import JobView, Reading
 from coord_client.recipes.once._worker import Worker
-from coord_protocol.jobs import Claim
+from coord_protocol.jobs import Claim, Outcome
 from tests.sim import scenarios
 from tests.sim.bugs.registry import bug
 from tests.sim.checks.periodic_jobs import (
@@ -19,7 +20,10 @@ from tests.sim.checks.periodic_jobs import (
     ONCE,
     PAUSE_DROPS,
     PAUSE_HOLDS,
+    REQUESTED_ONCE,
     STOP_LOSES_NOTHING,
+    STOPPED_FAILS,
+    TRUE_ANSWER,
     TRUE_SUCCESS,
 )
 from tests.sim.programs.periodic import RUNS_AGAIN
@@ -39,7 +43,7 @@ def period_ends_too_soon(patch: pytest.MonkeyPatch) -> None:
         period = _rules.find_period(*arguments, **options)
         return period._replace(end_ms=period.end_ms - 50)
 
-    patch.setattr(_periods, "find_period", shortened)
+    patch.setattr(_steps, "find_period", shortened)
 
 
 @bug(scenarios.TICKS, NOT_EARLY, is_slow=True)
@@ -112,3 +116,32 @@ def run_that_obeys_a_stop_succeeds(patch: pytest.MonkeyPatch) -> None:
 def resumption_wakes_no_worker(patch: pytest.MonkeyPatch) -> None:
     """The workers sleep on after a pause."""
     patch.setattr(JobView, "_on_change", lambda self, event: setattr(self, "_record", None))
+
+
+@bug(scenarios.TICKS, REQUESTED_ONCE, is_slow=True)
+def claim_does_not_take_its_request(patch: pytest.MonkeyPatch) -> None:
+    """A run begins although its operator is told that the request is withdrawn."""
+    write = JobView.write
+
+    async def without_request(self: JobView, claim: Claim, reading: Reading, *operations: Any) -> bool:
+        return await write(self, claim, reading, *(each for each in operations if not isinstance(each, Set)))
+
+    patch.setattr(JobView, "write", without_request)
+
+
+@bug(scenarios.TICKS, TRUE_ANSWER, is_slow=True)
+def operator_does_not_wait_for_the_requested_run(patch: pytest.MonkeyPatch) -> None:
+    """`coord job run` reports a success while the run lasts."""
+
+    async def succeed(*arguments: Any) -> Outcome:
+        return Outcome()
+
+    patch.setattr(running, "_wait_for_end", succeed)
+    patch.setattr(running, "_read_outcome", succeed)
+
+
+@bug(scenarios.TICKS, STOPPED_FAILS, is_slow=True)
+def stopped_run_succeeds(patch: pytest.MonkeyPatch) -> None:
+    """A command that exits with 0 at SIGTERM counts as a success."""
+    record = Run.record_failure
+    patch.setattr(Run, "record_failure", lambda self, reason: None if reason == STOPPED else record(self, reason))

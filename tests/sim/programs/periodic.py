@@ -3,6 +3,7 @@
     ticks     a job with a cron expression
     periods   a job with an interval
 
+One call in five has another schedule, as in a rollout. Operators pause the job, ask for runs, and stop runs.
 Most workers are stopped or cancelled while they claim a run. `tests.sim.checks.periodic_jobs` has the rules.
 """
 
@@ -14,12 +15,16 @@ from typing import Final
 import trio
 
 from coord.admin.jobs.pausing import set_paused
+from coord.admin.jobs.running import request_run, stop_run
 from coord.testing.sim.violation import Violation
 from coord_client import PeriodicJob, Run, SessionState
 from coord_client.recipes.once import Cron, repeat_now
-from coord_protocol.errors import NoNode
+from coord_protocol import jobs
+from coord_protocol.errors import NodeExists, NoNode, WaitTimeout
+from coord_protocol.job_health import NO_OUTCOME
+from coord_protocol.jobs import Outcome
 from tests.sim.checks.exclusivity import Claim
-from tests.sim.checks.periodic_jobs import HAS_OUTCOME, STOP_LOSES_NOTHING, JobChecker, Resumption, Turn
+from tests.sim.checks.periodic_jobs import HAS_OUTCOME, STOP_LOSES_NOTHING, TRUE_ANSWER, JobChecker, Resumption, Turn
 from tests.sim.programs.program import EXPECTED, Program, Znodes
 
 RUNS_AGAIN: Final = "a waiting worker runs a job that is not paused"
@@ -39,23 +44,24 @@ class WorkFailed(Exception):
 
 
 async def ticks(program: Program) -> None:
-    await _Participant(program, "/data/periodic/ticks", "* * * * * *").play()
+    await _Participant(program, "/data/periodic/ticks", "* * * * * *", "*/2 * * * * *").play()
 
 
 async def periods(program: Program) -> None:
-    await _Participant(program, "/data/periodic/periods", 0.5).play()
+    await _Participant(program, "/data/periodic/periods", 0.5, 0.7).play()
 
 
 class _Participant:
     """One client of a job."""
 
-    def __init__(self, program: Program, path: str, schedule: str | float) -> None:
+    def __init__(self, program: Program, path: str, schedule: str | float, other_schedule: str | float) -> None:
         self._program = program
         self._client = program.client
         self._world = program.world
         self._rng = program.world.rng
         self._path = path
         self._schedule = schedule
+        self._other_schedule = other_schedule
         self._checker = program.world.jobs.setdefault(path, JobChecker(path, program.world.committed))
 
     async def play(self) -> None:
@@ -63,8 +69,9 @@ class _Participant:
         await self._expect_a_run()
 
     async def _step(self) -> None:
-        steps = (self._run, self._running, self._cancelled_block, self._scheduled_block, self._force, self._suspend)
-        (step,) = self._rng.choices(steps, (3, 3, 3, 1, 1, 1.5))
+        workers = (self._run, self._running, self._cancelled_block, self._scheduled_block)
+        operators = (self._force, self._suspend, self._request, self._stop)
+        (step,) = self._rng.choices((*workers, *operators), (3, 3, 3, 1, 1, 1.5, 1.5, 1))
         await step()
 
     # Workers.
@@ -72,8 +79,9 @@ class _Participant:
     def _job(self, *, wait: bool = False) -> PeriodicJob[Run | None]:
         timeout = self._program.timeout() if wait else None
         max_late = self._rng.choice((None, None, 1.0)) if isinstance(self._schedule, str) else None
+        schedule = self._other_schedule if self._rng.random() < 0.2 else self._schedule
         return self._client.once_per(
-            self._path, self._schedule, wait=wait, timeout=timeout, max_late=max_late, grace_period=GRACE_PERIOD
+            self._path, schedule, wait=wait, timeout=timeout, max_late=max_late, grace_period=GRACE_PERIOD
         )
 
     async def _run(self) -> None:
@@ -122,6 +130,7 @@ class _Participant:
         if rng.random() < 0.1:
             raise WorkFailed
         turn.is_finished = True
+        turn.knows_of_stop = run._stopped.is_set()
         if manner == "finishes":
             run.record_success()
 
@@ -200,6 +209,24 @@ class _Participant:
             given = self._rng.choice((schedule, None))
             async with repeat_now(self._client, self._path, given, max_hold=None, grace_period=GRACE_PERIOD) as run:
                 await self._work(run, is_forced=True)
+
+    async def _request(self) -> None:
+        """Ask for a run, often so briefly that the withdrawal races with a claim."""
+        claims: list[jobs.Claim] = []
+        within = self._rng.choice((self._program.moment(), 0.5))
+        with suppress(NoNode, NodeExists, WaitTimeout), trio.move_on_after(2 * MAX_WAIT):
+            outcome = await request_run(self._client, self._path, None, within, claims.append)
+            if outcome is not None:
+                turn = self._checker.find_turn(claims[0].token)
+                if not turn.is_requested or outcome.failure != (turn.outcome or Outcome(NO_OUTCOME)).failure:
+                    raise Violation(TRUE_ANSWER, f"{self._program.name} is told {outcome} for {turn}")
+                self._world.cluster.trace.mark("requested run")
+
+    async def _stop(self) -> None:
+        await self._wait_for_claim("operator's stop", of_any_client=True)
+        with suppress(NoNode, WaitTimeout):
+            await stop_run(self._client, self._path, MAX_WAIT)
+            self._world.cluster.trace.mark("stopped run")
 
     async def _suspend(self) -> None:
         """Pause the job for a while."""

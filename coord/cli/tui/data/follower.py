@@ -87,6 +87,11 @@ class HistoryFollower:
         self.is_filtered = False
         """Whether ACLs have hidden a change."""
 
+    @property
+    def has_unread_jobs(self) -> bool:
+        """Whether a further update may find a job in trouble."""
+        return self._summaries.has_unread_jobs and not self._problem
+
     def add_to(self, view: ClusterView) -> ClusterView:
         """Return the view with the events, the times of the holds, and the summaries."""
         events = {*view.events, *self._events.trim_and_list(), *make_tenure_events(self._lost_tenures.values())}

@@ -101,6 +101,7 @@ class Trouble(IntEnum):
     JOB_HANGS = auto()
     JOB_FAILED = auto()
     JOB_OVERDUE = auto()
+    JOB_DISPUTED = auto()
     JOB_UNCHECKED = auto()
     DEAD_LETTERS = auto()
     OLD_JOB = auto()

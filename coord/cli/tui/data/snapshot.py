@@ -13,7 +13,8 @@ from coord.cli.tui.data.samples import Samples
 from coord.cli.tui.data.view import ClusterView
 
 LIST_SECONDS: Final = 10.0  # time limit for each server's list of leases: about 100 pages at a distance of 100 ms
-HISTORY_SECONDS: Final = 10.0  # time limit for the only update of the history
+HISTORY_SECONDS: Final = 10.0  # time limit for one update of the history
+MAX_UPDATES: Final = 10  # further updates follow only while periodic jobs are unread
 
 
 async def read_snapshot(servers: ClusterOptions, interval: float) -> tuple[ClusterView, list[StatusAnswer]]:
@@ -33,7 +34,10 @@ async def read_snapshot(servers: ClusterOptions, interval: float) -> tuple[Clust
         view = samples.observe(await cluster.read_remaining_znodes(sample))
 
         follower = HistoryFollower()
-        await follower.update(cluster.clients, view, HISTORY_SECONDS)
+        for _ in range(MAX_UPDATES):
+            await follower.update(cluster.clients, view, HISTORY_SECONDS)
+            if not follower.has_unread_jobs:
+                break
         view = follower.add_to(view)
         if not view.why_incomplete and any(status.has_more_queues for status in view.statuses):
             view = replace(view, why_incomplete="too many queues for one sample, see the live view")

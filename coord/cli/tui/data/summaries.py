@@ -1,6 +1,7 @@
 """Reads what the list of sessions cannot show: the state of queues, partitions and periodic jobs, and the quotas."""
 
 import json
+import shlex
 from collections.abc import Sequence
 from contextlib import suppress
 from itertools import zip_longest
@@ -35,6 +36,12 @@ JOB_TROUBLE: Final = {
     JobProblem.HANGS: Trouble.JOB_HANGS,
     JobProblem.OVERDUE: Trouble.JOB_OVERDUE,
     JobProblem.AHEAD: Trouble.JOB_OVERDUE,
+    JobProblem.DISPUTED: Trouble.JOB_DISPUTED,
+}
+
+JOB_REMEDIES: Final = {
+    JobProblem.FAILED: "; `coord job run {path}` repeats it",
+    JobProblem.HANGS: "; `coord job stop {path}` ends it",  # a revocation would also end the worker's other runs
 }
 
 KINDS_WITH_SUMMARY: Final = frozenset({RecipeKind.QUEUE, RecipeKind.PARTITIONS, RecipeKind.JOB})
@@ -51,7 +58,7 @@ class Summaries:
         self._search = JobSearch()
         self._next_search_at = -inf
         self._unread_jobs: set[Recipe] = set()
-        """Jobs that the search has found, until their first summary."""
+        """Jobs that the search or the history has shown, until their next summary."""
 
     @property
     def _is_full(self) -> bool:
@@ -63,10 +70,16 @@ class Summaries:
         """Whether recipes without a holder may be missing, because the list is full or the search is incomplete."""
         return self._is_full or not self._search.is_complete
 
+    @property
+    def has_unread_jobs(self) -> bool:
+        return bool(self._unread_jobs) or not self._search.is_over
+
     def remember(self, recipe: Recipe) -> None:
         """Remember a recipe that the history has shown, so that it is listed although it has no holder now."""
         if recipe.kind in KINDS_WITH_SUMMARY and not self._is_full:
             self._by_recipe.setdefault(recipe, Summary())
+        elif recipe.kind is RecipeKind.JOB:  # its run may have failed
+            self._unread_jobs.add(recipe)
 
     def add_to(self, rows: Sequence[Row], *, has_all_holders: bool) -> list[Row]:
         """Return the rows with their summaries, and with a row for each idle recipe and each nearly full quota.
@@ -187,7 +200,10 @@ async def _summarize_job(client: Client, path: str, now_ms: int) -> Summary:
     job = await read_job(client, path, now_ms)
     if job is None:
         return Summary()
-    trouble = [(JOB_TROUBLE[problem], describe_job_problem(job, problem, now_ms)) for problem in job.problems]
+    trouble = []
+    for problem in job.problems:
+        remedy = JOB_REMEDIES.get(problem, "").format(path=shlex.quote(path))
+        trouble.append((JOB_TROUBLE[problem], describe_job_problem(job, problem, now_ms) + remedy))
     if job.is_unreadable:
         trouble.append((Trouble.JOB_UNCHECKED, f"not checked: {job.why_unchecked}"))
     return Summary(describe_job(job, now_ms), job_trouble=tuple(trouble))
