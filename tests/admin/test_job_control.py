@@ -250,6 +250,20 @@ async def test_stopped_run_is_still_lost_at_once_in_its_grace_period(then: str) 
         assert runs[0].lost
 
 
+@pytest.mark.parametrize("obeys", [True, False])
+async def test_worker_runs_the_job_again_after_a_stop(obeys: bool) -> None:
+    async def hang_once(run: Run) -> None:
+        if run.scheduled_at == TICK + MINUTE / 60:
+            await (run.wait_for_stop() if obeys else trio.sleep_forever())
+
+    async with open_scene() as scene, waiting(scene.worker, hang_once, "* * * * * *", grace_period=0.5):
+        await trio.sleep(1)
+        await stop_run(scene.operator, PATH, 2)
+        await trio.sleep(2)
+
+        assert (await scene.read()).outcome.last_success_ms
+
+
 async def test_stop_spares_a_plain_holder_even_after_a_dead_run() -> None:
     async with open_scene() as scene, trio.open_nursery() as tasks:
         await announce(scene.worker, PATH, Cron(NIGHTLY), waits=False)

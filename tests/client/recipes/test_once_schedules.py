@@ -14,7 +14,7 @@ from coord_client import WaitTimeout
 from coord_client.recipes.once import Cron, announce
 from coord_client.recipes.once._claims import adopt_cron, adopt_interval, claim_period, claim_tick
 from coord_client.recipes.once._rules import Period
-from coord_protocol.jobs import Claim, Schedule
+from coord_protocol.jobs import PAUSED_MS, Claim, Schedule
 from tests.client.recipes.periodic import HOUR, NIGHTLY, PATH, SECOND, TICK, call, read_claim, world_at
 
 MIDNIGHT_MS = int(TICK.replace(hour=0, minute=0).timestamp()) * 1000
@@ -90,6 +90,27 @@ async def test_later_workers_schedule_is_stored_again_after_a_run_of_the_earlier
             assert (ticks, claim.schedule.cron) == ([TICK], "0 5 * * *")
             assert claim.due.due_ms == (TICK + 2.5 * HOUR).timestamp() * 1000
             assert (await client.exists(PATH)).version == version
+
+
+async def test_workers_do_not_replace_each_others_overdue_schedule_for_ever():
+    async with world_at(TICK - HOUR) as (world, client), AsyncExitStack() as workers:
+        for schedule in NIGHTLY, "0 3 * * *":
+            await workers.enter_async_context(client.once_per(PATH, schedule, max_late=5).running(recording([])))
+            await trio.sleep(0.5)
+        await world.jump_clock(5 * HOUR)
+        await trio.sleep(61)
+
+        assert (await client.exists(PATH)).version < 5
+
+
+@pytest.mark.parametrize("schedule", [NIGHTLY, 3600])
+async def test_time_without_a_next_run_causes_no_endless_writes(schedule):
+    async with world_at(TICK) as (_, client):
+        await call(client, schedule)
+        await client.set(PATH, (await read_claim(client))._replace(first_call_ms=PAUSED_MS - 1).encode())
+
+        with trio.fail_after(2):
+            assert await wait_briefly(client, schedule) is None
 
 
 async def test_tick_that_an_earlier_schedule_runs_after_the_change_is_not_listed_as_missed():

@@ -10,7 +10,7 @@ from coord_client.recipes.once._cron import Cron
 from coord_client.recipes.once._rules import Decision, decide, find_covered, find_period, is_skip_ordinary
 from coord_client.recipes.once._view import Reading
 from coord_protocol.errors import InvalidRecord
-from coord_protocol.jobs import MAX_EARLY_MS, Claim, Due, Schedule, format_time
+from coord_protocol.jobs import MAX_EARLY_MS, PAUSED_MS, Claim, Due, Schedule, format_time
 from coord_protocol.printable import printable_time
 
 LOCK_IS_HELD: Final = (
@@ -124,14 +124,15 @@ def adopt(call: Call, stored: Claim) -> Claim:
 def choose_announcement(call: Call, own: Claim, reading: Reading, idle: Step) -> Step | None:
     """Return the step that stores the result of `adopt` before the step `idle`, with that step's warning.
 
-    The schedule of a call that began later stays until it is overdue. This call still claims its own ticks.
+    The schedule of a call that began later stays unless it alone is overdue. This call still claims its own ticks.
     """
     stored, now_ms = reading.claim, reading.now_ms
     if stored.schedule == own.schedule:
-        return None if own == stored else idle._replace(action=Action.STORE, record=own)
+        is_storable = own.due.overdue_ms < PAUSED_MS  # any client can write a time that has no next run
+        return None if own == stored or not is_storable else idle._replace(action=Action.STORE, record=own)
 
     if call.started_ms <= stored.since_ms <= now_ms:
-        if stored.is_paused or not 0 < stored.due.overdue_ms < now_ms:
+        if stored.is_paused or not 0 < stored.due.overdue_ms < now_ms or 0 < own.due.overdue_ms < now_ms:
             return None
         own = own._replace(since_ms=now_ms)
     warning = idle.warning
