@@ -261,6 +261,7 @@ tests:
           - {labels: '{alertname="CoordPeriodicJobInTrouble", subtree="/disputed"}', value: 1}
 
   # No job of /mostly or /rarely fails for five minutes. A second job of /second breaks, and one of /repaired recovers.
+  # Member c is partitioned.
   - interval: 1m
     input_series:
       - {series: 'coord_info{instance="good"}', values: 1x30}
@@ -268,8 +269,11 @@ tests:
       - {series: 'coord_periodic_jobs{instance="a", subtree="/rarely", state="failed"}', values: 0x2 1 0x2 1 0x2 1 0x2 1 0x2 1 0x2 1 0x2 1}
       - {series: 'coord_periodic_jobs{instance="a", subtree="/second", state="failed"}', values: 1x19 2x10}
       - {series: 'coord_periodic_jobs{instance="a", subtree="/repaired", state="failed"}', values: 2x19 1x10}
+      - {series: 'coord_ready{instance="c"}', values: 0x30}
+      - {series: 'coord_periodic_jobs{instance="c", subtree="/rarely", state="failed"}', values: 1x2 0 1x2 0 1x2 0 1x2 0 1x2 0 1x2 0 1x2 0}
+      - {series: 'coord_periodic_jobs{instance="c", subtree="/repaired", state="overdue"}', values: 1x19 5x10}
     promql_expr_test:
-      - expr: count by (alertname, subtree, jobs) (ALERTS{alertstate="firing"})
+      - expr: count by (alertname, subtree, jobs) (ALERTS{alertstate="firing", instance!="c"})
         eval_time: 27m
         exp_samples:
           - {labels: '{alertname="CoordPeriodicJobFailsOften", subtree="/mostly"}', value: 1}
