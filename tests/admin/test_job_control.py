@@ -13,10 +13,14 @@ from coord.admin.jobs import running
 from coord.admin.jobs.pausing import set_paused
 from coord.admin.jobs.running import request_run, stop_run
 from coord.admin.jobs.runs import read_runs
+from coord.cli.common.cluster import ClusterOptions
 from coord.cli.common.exit_codes import ExitCode, Failure
+from coord.cli.locks.cron_scheduler import Scheduler
+from coord.cli.locks.crontab import parse_crontab
 from coord.cli.locks.guarded_command import CommandEnded
 from coord.cli.locks.job_runs import supervise_run
-from coord_client import BadArguments, Client, LockLost, NodeExists, NoNode, Run, WaitTimeout
+from coord.cli.locks.run_options import LockOptions
+from coord_client import READ_ACL_UNSAFE, BadArguments, Client, LockLost, NodeExists, NoNode, Run, WaitTimeout
 from coord_client.recipes.once import STOPPED, Cron, announce
 from coord_protocol.job_health import NO_OUTCOME, JobProblem
 from coord_protocol.jobs import REQUEST, Outcome
@@ -316,3 +320,75 @@ async def test_program_of_a_run_cannot_call_its_job_but_its_daemon_can(monkeypat
 
         await scene.world.jump_clock(DAY)
         await scene.run()
+
+
+async def test_request_that_is_taken_during_its_withdrawal_reports_its_run(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with after_first_run() as scene:
+        delete = scene.operator.delete
+
+        async def run_first(*arguments: Any, **options: Any) -> None:
+            monkeypatch.undo()
+            async with waiting(scene.worker):
+                pass
+            await delete(*arguments, **options)
+
+        monkeypatch.setattr(scene.operator, "delete", run_first)
+
+        assert await ask(scene.operator, within=0)
+
+
+async def test_request_does_not_overwrite_a_pause_that_it_has_not_seen(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with after_first_run() as scene:
+        transaction = scene.operator.transaction
+
+        async def pause_first(*operations: Any) -> Any:
+            await set_paused(scene.worker, PATH, is_paused=True)
+            return await transaction(*operations)
+
+        monkeypatch.setattr(scene.operator, "transaction", pause_first)
+        with pytest.raises(WaitTimeout):
+            await ask(scene.operator, within=0)
+
+        assert (await scene.read()).claim.is_paused
+
+
+async def test_taken_request_does_not_run_again_if_an_old_record_names_it() -> None:
+    async with after_first_run() as scene:
+        await scene.operator.create(f"{PATH}/{REQUEST}", ephemeral=True)
+        await scene.operator.set(f"{PATH}/{REQUEST}", b"taken")
+        claim = (await scene.read()).claim
+        await scene.operator.set(PATH, claim._replace(requested_ms=claim.tick_ms).encode())
+
+        async with waiting(scene.worker) as ticks:
+            assert (ticks, (await scene.read()).claim.requested_ms) == ([], 0)
+
+
+async def test_request_of_an_operator_with_a_narrow_acl_ends_with_its_own_run() -> None:
+    async def let_a_holder_queue(run: Run) -> None:
+        tasks.start_soon(holder.lock(f"{PATH}/lock").acquire)
+        await trio.sleep(0.5)
+
+    async with after_first_run() as scene, trio.open_nursery() as tasks:
+        holder = await scene.world.connect()
+        operator = await scene.world.connect(default_acl=READ_ACL_UNSAFE)
+        async with waiting(scene.worker, let_a_holder_queue):
+            with trio.fail_after(3):
+                assert await ask(operator)
+
+
+async def test_crontab_counts_its_ticks_from_its_load_and_not_from_its_connection() -> None:
+    ticks = []
+
+    async def run_job(client: Client, job: object, run: Run) -> None:
+        ticks.append(run.scheduled_at)
+        scheduler.stop()
+
+    async with open_scene() as scene:
+        options = LockOptions(ClusterOptions("unused:1"), (), "host", 10, False, 20, None)
+        scheduler = Scheduler(options, run_job, lambda subject, text: None)
+        scheduler.replace_jobs(parse_crontab(f"CRON_TZ=UTC\n# coord: {PATH} --seconds 2\n{NIGHTLY} true\n", "tab").jobs)
+        await trio.sleep(3)
+        with trio.move_on_after(1):
+            await scheduler.serve(scene.worker)
+
+    assert ticks == [TICK + 2 * MINUTE / 60]

@@ -5,6 +5,7 @@ import re
 import shlex
 import subprocess
 import sys
+import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -63,12 +64,17 @@ def test_list_names_the_worker_of_a_hung_run_and_stop_ends_it(shell: Shell, clie
     with connect(shell.servers, name="earlier") as earlier:
         run_job(earlier, "/job", "disk full")
 
+    is_late = threading.Event()
+
     def hang() -> None:
-        with client.once_per("/job", 0.01, wait=True) as run:
+        with client.once_per("/job", 0.2, wait=True) as run:
+            run.sleep(0.25)
+            is_late.set()
             run.wait_for_stop(WAIT_TIMEOUT)
 
     with ThreadPoolExecutor() as pool:
         pool.submit(hang)
+        is_late.wait(WAIT_TIMEOUT)
         wait_until(lambda: "still running" in shell.ask("job", "list").text, "a hung run")
         (job,) = shell.ask("job", "list", "--json").document["jobs"]
         codes = [shell.ask("job", "stop", "/job").code for _ in range(2)]
@@ -133,3 +139,27 @@ def test_stop_gives_a_command_sigterm_and_time_to_clean_up(shell: Shell, client:
         finally:
             process.kill()
     assert json.loads(client.get("/job/outcome").data)["failure"]
+
+
+def test_run_exits_with_3_if_its_request_vanishes(shell: Shell, client: Client) -> None:
+    def delete_request() -> None:
+        wait_until(lambda: client.exists("/job/run-request"), "the request")
+        client.delete("/job/run-request")
+
+    run_job(client, "/job")
+    with ThreadPoolExecutor() as pool:
+        pool.submit(delete_request)
+
+        assert shell.ask("job", "run", "/job", "--within", "60").code == 3
+
+
+def test_import_of_a_later_forced_run_frees_no_used_period(shell: Shell, client: Client, tmp_path: Path) -> None:
+    run_job(client, "/original/job")
+    run_job(client, "/copy/job")
+    claim = read_claim(client, "/original/job")
+    client.set("/original/job", claim._replace(last_run="2999", period_start_ms=1, forced_ms=1).encode())
+    before = client.get("/copy/job").data
+    (tmp_path / "forced.json").write_text(shell.ask("export", "/original").text)
+
+    assert shell.ask("import", str(tmp_path / "forced.json"), "/copy").code == 0
+    assert client.get("/copy/job").data == before

@@ -13,6 +13,7 @@ import trio
 from coord.admin.jobs.pausing import set_paused
 from coord.admin.jobs.status import read_job
 from coord_client import BadArguments, LockLost, WaitTimeout
+from coord_client.recipes.once import Cron, announce, repeat_now
 from coord_protocol.jobs import Claim, Due, Outcome, Schedule, format_time
 from tests.client.recipes.periodic import DAY, NIGHTLY, PATH, SECOND, TICK, call, read_claim, read_outcome, world_at
 from tests.release import FROZEN
@@ -173,3 +174,85 @@ async def test_error_of_any_class_fails_only_its_run(error):
 
         assert len(ticks) == 2
         assert (await read_outcome(client)).failure
+
+
+async def test_reset_during_a_run_does_not_repeat_its_tick():
+    ticks = []
+
+    async def reset(run):
+        ticks.append(run.scheduled_at)
+        await client.set(PATH, b"")
+
+    async with world_at(TICK - SECOND) as (_, client), client.once_per(PATH, NIGHTLY).running(reset):
+        await trio.sleep(3)
+
+    assert ticks == [TICK]
+
+
+async def test_claim_has_the_time_after_its_wait_for_the_lock():
+    async with world_at(TICK) as (_, client), trio.open_nursery() as tasks:
+        async with client.lock(f"{PATH}/lock"):
+            tasks.start_soon(call, client)
+            await trio.sleep(3)
+        await trio.sleep(1)
+
+        assert (await read_claim(client)).run_ms >= (TICK + 3 * SECOND).timestamp() * 1000
+
+
+async def test_period_counts_from_a_delayed_claim_but_not_from_a_forced_run(monkeypatch):
+    async with world_at(TICK) as (world, client):
+        transaction = client.transaction
+
+        async def delay(*operations):
+            monkeypatch.undo()
+            await world.jump_clock(50 * SECOND)
+            return await transaction(*operations)
+
+        monkeypatch.setattr(client, "transaction", delay)
+        assert [bool(await call(client, 60)) for _ in range(2)] == [True, False]
+
+        await world.jump_clock(25 * SECOND)
+        async with repeat_now(client, PATH, None, max_hold=None, grace_period=0):
+            pass
+        await world.jump_clock(10 * SECOND)
+        assert await call(client, 60)
+
+
+@pytest.mark.parametrize("moment", ["before the call", "just before the claim"])
+async def test_worker_that_is_stopping_leaves_the_tick_to_others(moment, monkeypatch):
+    async with world_at(TICK) as (_, client):
+        get = client.get
+        is_stopping = moment == "before the call"
+
+        async def stop_at_outcome(path):
+            nonlocal is_stopping
+            is_stopping |= path.endswith("/outcome")
+            return await get(path)
+
+        monkeypatch.setattr(client, "get", stop_at_outcome)
+        monkeypatch.setattr(client.session.admission, "admits_work", lambda: not is_stopping)
+        with trio.fail_after(2):
+            assert await call(client) is None
+
+        assert not (await read_claim(client)).last_run
+
+
+async def test_resume_neither_frees_a_claimed_tick_nor_overwrites_a_later_record(monkeypatch):
+    async with world_at(TICK) as (world, client):
+        await call(client)
+        await set_paused(client, PATH, is_paused=True)
+        await world.jump_clock(-DAY)
+        operator = await world.connect()
+        write = operator.set
+
+        async def announce_afterwards(*arguments, **options):
+            monkeypatch.undo()
+            stat = await write(*arguments, **options)
+            await announce(client, PATH, Cron("0 5 * * *"), waits=True)
+            return stat
+
+        monkeypatch.setattr(operator, "set", announce_afterwards)
+        await set_paused(operator, PATH, is_paused=False)
+
+        claim = await read_claim(client)
+        assert (claim.tick_ms, claim.schedule.cron) == (TICK.timestamp() * 1000, "0 5 * * *")
