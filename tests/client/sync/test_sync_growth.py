@@ -2,6 +2,7 @@
 
 import os
 import threading
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -10,6 +11,7 @@ import anyio
 import pytest
 
 from coord_client import Create, Delete, LockLost, Set
+from coord_client.recipes.queue import _queue
 from coord_client.recipes.replicated._moment import Moment
 from coord_client.sync import Client, Leadership, Partition, _loop, _threads, connect
 from coord_client.sync._portal import Call, Portal
@@ -265,3 +267,26 @@ def test_refused_thread_fails_the_run_and_frees_the_lock(client: Client, monkeyp
         client.election("/leader").run(lambda _: True)
 
     assert client.lock("/leader").holders() == []
+
+
+def test_consumer_without_a_thread_uses_no_attempt(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    start = threading.Thread.start
+    refused_at: list[float] = []
+    attempts: list[int] = []
+
+    def refuse_twice(thread: threading.Thread) -> None:
+        if thread.name.endswith("/mails") and len(refused_at) < 2:
+            refused_at.append(time.monotonic())
+            raise RuntimeError("can't start new thread")
+        start(thread)
+
+    queue = client.queue("/mails", int, max_attempts=1)
+    queue.put(7)
+    monkeypatch.setattr(threading.Thread, "start", refuse_twice)
+    monkeypatch.setattr(_queue, "FIRST_PAUSE", 0.05)
+
+    with queue.running(lambda item: attempts.append(item.attempt)):
+        wait_until(lambda: not client.get_children("/mails/items"))
+
+    assert attempts == [1]
+    assert refused_at[1] - refused_at[0] >= 0.04
