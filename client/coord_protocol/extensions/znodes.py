@@ -96,7 +96,7 @@ class GetTTLResponse(Record):
 
     `remaining_ms`: time until the znode expires, counted from the last log entry that the server has applied. It is 0
     if the znode has expired, and -1 if the znode has children or no TTL. getTTL2 disregards the children, as
-    `AddWithTTLRequest` does.
+    `AddWithTTLRequest` does. It also reports 0 for an automatic parent that only waits for its deletion.
     """
 
     ttl_ms: int64

@@ -91,7 +91,7 @@ def set_(
     command lists it, changes nothing and exits with 1, unless --others is given. PATH changes after its descendants, so
     an interrupted run can be repeated. Unless you are an operator, you need the permissions r and a in both ACLs.
 
-    The path of a lock whose ACL has been changed is no longer deleted when the lock is idle.
+    -r deletes the paths of released locks. The path of a held lock gets the new ACL, and is then permanent.
     """
     server_path = cluster.chroot + path
     passes_on_acl = server_path != "/" and not is_system_path(server_path)

@@ -6,14 +6,19 @@ ACLs cannot change in a transaction, so the order of the steps makes an interrup
 2. Change the descendants, parents first. Until step 3, the root's ACL still tells which ACL is the old one.
 3. Change the root.
 4. Repeat step 2, for the znodes that have inherited the old ACL meanwhile.
+
+A written ACL makes an automatic parent permanent, so the path of a released lock is deleted instead, as the servers
+would do at their next scan. Skipping it would leave the old ACL on a lock that is taken again before that scan.
 """
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Literal
 
 import click
 
+from coord.admin.idle_parents import delete_if_idle, may_be_automatic
 from coord.admin.operators import as_operator
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.formatting import quantity
@@ -60,7 +65,8 @@ class SubtreeAclChange:
     async def _finish(self, client: Client) -> Stat:
         if self._root_stat is None:
             self.tally.update(0, 0)
-            await self._survey(client)
+            for level in await self._survey(client):
+                await for_each(level, partial(delete_if_idle, client))
             self.tally.update(0, 2 * self.tally.done)
             await self._change_descendants(client, is_last_pass=False)
             self._root_stat = await client.set_acl(self.root, self.acl, self.version)
@@ -71,7 +77,8 @@ class SubtreeAclChange:
     async def _read_identities(self, client: Client) -> tuple[Identity, ...]:
         return (*(identity for identity in await client.who_am_i() if identity[0] != "digest"), *self.digests)
 
-    async def _survey(self, client: Client) -> None:
+    async def _survey(self, client: Client) -> list[list[str]]:
+        """Return the paths that may be automatic parents, by their depth, the deepest first."""
         old_acl, stat = await client.get_acl(self.root)
         if self.version not in (ANY_VERSION, stat.aversion):
             raise BadVersion(self.root)
@@ -81,9 +88,13 @@ class SubtreeAclChange:
             if not (permits(acl, READ, identities) and permits(acl, ADMIN, identities)):
                 raise NoAuth(self.root, f"--recursive needs the permissions r and a in the {name} ACL")
 
+        parents: dict[int, list[str]] = {}
+
         async def require_admin(path: str, acl: Acl, stat: Stat) -> Stat:
             if not permits(acl, ADMIN, identities):
                 raise NoAuth(path)
+            if may_be_automatic(stat):
+                parents.setdefault(path.count("/"), []).append(path)
             return stat
 
         self._inherited = [set(derive_child_acl(acl)) for acl in (old_acl, self.acl)]
@@ -92,12 +103,15 @@ class SubtreeAclChange:
             click.echo("\n".join(map(printable, sorted(kept))), err=True)
             problem = f"found {quantity(len(kept), 'znode')}, listed above, with an ACL not inherited from {self.root}"
             raise Failure(f"{problem}, and changed nothing; give --others keep or --others replace", ExitCode.NO)
+        return [parents[depth] for depth in sorted(parents, reverse=True)]
 
     async def _change_descendants(self, client: Client, *, is_last_pass: bool) -> None:
         new_acl = derive_child_acl(self.acl)
 
         async def change(path: str, acl: Acl, stat: Stat) -> Stat:
             if set(acl) != set(new_acl):
+                if may_be_automatic(stat) and not stat.num_children:  # a lock that was released after step 1
+                    await delete_if_idle(client, path)  # `set_acl` then raises `NoNode`, which `_walk` expects
                 try:
                     stat = await client.set_acl(path, new_acl, stat.aversion)
                     self.changed += 1

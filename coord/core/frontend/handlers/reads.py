@@ -130,7 +130,7 @@ class ReadHandler:
             OpCode.FIRST_CONTENDER: self._first_contender,
             OpCode.LIST_ITEMS: self._list_items,
             OpCode.GET_TTL: self._get_ttl,
-            OpCode.GET_TTL2: partial(self._get_ttl, remaining_ms=Znode.remaining_ttl_ms),
+            OpCode.GET_TTL2: partial(self._get_ttl, remaining_ms=Znode.remaining_life_ms),
             OpCode.GET_ZNODE: self._get_znode,
             OpCode.GET_ACL: self._get_acl,
             OpCode.GET_ALL_CHILDREN_NUMBER: self._get_all_children_number,

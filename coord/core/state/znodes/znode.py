@@ -184,6 +184,10 @@ class Znode(msgspec.Struct, frozen=True, gc=False):
         first_expired_ms = self.renewed_ms + self.ttl_ms + 1
         return max(0, first_expired_ms - clock_ms)
 
+    def remaining_life_ms(self, clock_ms: int) -> int:
+        """Like `remaining_ttl_ms`, but 0 for an automatic parent that the next scan deletes."""
+        return 0 if self.expiry == AUTOMATIC_EXPIRY and self.is_expired(clock_ms) else self.remaining_ttl_ms(clock_ms)
+
     def is_expired(self, clock_ms: int) -> bool:
         """Return whether the cluster should delete this znode when the lease clock is at `clock_ms` (see `Expiry`).
 
