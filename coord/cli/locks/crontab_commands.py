@@ -40,8 +40,11 @@ def find_mistake(schedule: str, text: str, search_path: str | None) -> str | Non
 
     if _SIXTH_FIELD.fullmatch(word) and not schedule.startswith("@"):
         seconds, fields = schedule.split(" ", 1)
+        meaning = "if the first one is the second"
+        if year := re.match(r"[\d*?][\d*/,-]*[ \t]+", rest):
+            meaning, rest = "this one has seven, and coord knows no year; for each year", rest[year.end() :]
         remedy = f"write `{fields} {word} {rest}`, and add `--seconds {seconds}` to the comment above"
-        return f"a schedule has five fields; if the first one is the second, {remedy}"
+        return f"a schedule has five fields; {meaning}, {remedy}"
 
     # `mail` is both a user and a program.
     if rest and (word == "root" or (_is_user(word) and not is_command(word, search_path))):

@@ -88,6 +88,8 @@ def test_file_does_not_replace_logname() -> None:
         (f"{NAME}0 0 30 2 * true", 2, f"{NAME}0 0 28 2 * true"),
         (f"{NAME}* * * * *", 2, f"{NAME}* * * * * :"),
         (f"{NAME}@daily echo {'x' * 4096}", 2, f"{NAME}@daily echo {'x' * 4000}"),
+        (f"# coord: {'/a' * 129}\n@daily true", 1, f"# coord: {'/a' * 100}\n@daily true"),
+        (f"# coord: /a {' ' * 4096}\n@daily true", 1, f"# coord: /a {' ' * 4000}\n@daily true"),
         ("COORD_SERVERS=a:1", 1, "SERVERS=a:1"),
         ("export A=1", 1, "A=1"),
         ('A="1" # one', 1, 'A="1"'),
@@ -109,6 +111,9 @@ def test_wrong_line_is_refused_by_its_number(wrong: str, number: int, right: str
         ("17 * * * *\troot\tcd / && ls", "17 * * * * cd / && ls"),
         ("@daily nobody /bin/ls -l", "@daily /bin/ls -l"),
         ("*/5 0 9 * * MON-FRI ls", "0 9 * * MON-FRI ls"),
+        ("0 15 4 * * * *\tls", "15 4 * * * ls"),
+        ("0 15 4 * * MON 2030-2035 7z a b", "15 4 * * MON 7z a b"),
+        ("0 15 4 * * * 7z a b", "15 4 * * * 7z a b"),
         ("@daily cd / && /opt/bin/coord --profile p once /job --cron @daily -- ls -l", "@daily cd / && ls -l"),
     ],
 )
@@ -120,6 +125,26 @@ def test_refusal_has_the_line_to_write(line: str, right: str) -> None:
 @pytest.mark.parametrize("command", ["coord put /mode once ", "my-coord once more", "7z a b", "echo root"])
 def test_command_that_resembles_a_mistake_is_accepted(command: str) -> None:
     assert parse(f"{NAME}* * * * * {command}")["/job"].command == command
+
+
+@pytest.mark.parametrize(
+    ("text", "number"),
+    [
+        (f"{NAME}30~2 * * * ls", 2),
+        (f"{NAME}30 2 * * *~ls -l", 2),
+        (f"{NAME}~@daily ls", 2),
+        ("A~=1", 1),
+        ("#~coord: /job\n@daily ls", 1),
+        ("# coord: /job~--max-hold=1\n@daily ls", 1),
+    ],
+)
+def test_no_break_space_is_named(text: str, number: int) -> None:
+    assert "U+00A0" in refuse(text.replace("~", "\xa0"))[number]
+    parse(text.replace("~", " "))
+
+
+def test_name_in_a_remedy_is_quoted() -> None:
+    assert "`# coord: '/a b-2'`" in refuse("# coord: '/a b'\n@daily ls\n" * 2)[3]
 
 
 def test_program_with_the_name_of_a_user_is_accepted(tmp_path: Path) -> None:

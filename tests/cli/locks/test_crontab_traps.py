@@ -1,0 +1,88 @@
+"""The warnings about commands that do not do what they seem to do."""
+
+from pathlib import Path
+
+import pytest
+
+from coord.cli.locks.crontab import parse_crontab
+
+
+@pytest.fixture(autouse=True)
+def _programs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Create HOME with the shells and `bin/job`, and run in a folder with `bin/refresh`."""
+    for name in "dash", "bash", "bin/job", "my app/bin/refresh":
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).touch(0o755)
+    (tmp_path / "sh").symlink_to("dash")
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.chdir(tmp_path / "my app")
+
+
+def warn(command: str, shell: str = "sh", options: str = "", variable: str = "A=1") -> list[str]:
+    text = f"SHELL={Path.home() / shell}\n{variable}\n# coord: /job {options}\n@daily {command}\n"
+    return parse_crontab(text, "tab").warnings
+
+
+@pytest.mark.parametrize(
+    ("wrong", "right"),
+    [
+        ("test $(date +%F) = '100%'", r"test $(date +\%F) = '100\%'"),
+        (r"echo \% \\%a \n", r"echo \% \\\%a \n"),
+        ("true &> /dev/null", "true > /dev/null 2>&1"),
+        ("true &>>'a b'; true &>c", "true >>'a b' 2>&1; true >c 2>&1"),
+        ("true > log 2>&1 &", "true > log 2>&1"),
+        ("true & # later", "true # later"),
+        ("true & false # both", "true & false; wait # both"),
+        ("echo https://example.com/?a=1&b=2&c=3", r"echo https://example.com/?a=1\&b=2\&c=3"),
+        ("echo a\xa0b '\xa0'", "echo a b '\xa0'"),
+        ("true %F &> log &", r"true \%F > log 2>&1"),
+        ("./bin/missing now", "cd DIRECTORY && ./bin/missing now"),
+    ],
+)
+def test_trap_is_shown_with_a_line_that_has_none(wrong: str, right: str) -> None:
+    (warning,) = warn(wrong)
+
+    assert warning.startswith("tab:4: ")
+    assert warning.endswith(f" `@daily {right}`".replace("\xa0", r"\xa0"))
+    assert warn(right) == []
+
+
+@pytest.mark.parametrize(
+    "pipeline", ["false | true", "true 2>&1|true", "echo a | false | true", "true || false | true"]
+)
+@pytest.mark.parametrize("shell", ["sh", "bash"])
+def test_pipeline_gets_pipefail_and_a_shell_that_has_it(pipeline: str, shell: str) -> None:
+    (warning,) = warn(pipeline, shell)
+
+    assert f"`@daily set -o pipefail; {pipeline}`" in warning
+    assert ("SHELL=/bin/bash" in warning) == (shell == "sh")
+    assert warn(f"set -o pipefail; {pipeline}", "bash") == warn(pipeline, "bash", variable="SHELLOPTS=pipefail") == []
+
+
+def test_program_of_the_working_directory_is_shown_with_that_directory() -> None:
+    (warning,) = warn("bin/refresh>log")
+
+    assert f"`@daily cd '{Path.cwd()}' && bin/refresh>log`" in warning
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        r"echo $(date +\%F)",
+        "true && true || false >> log 2>&1 <&- >| log",
+        r"""echo 'a&b|c' "a|b &" a\&b `true | true` # this & that | more""",
+        "true & true & wait",
+        "bin/job $(true | true) $((1 | 2))",
+        "echo text | bin/job",
+        "case $A in 1|2) true;; esac",
+        "/usr/bin/setsid sleep 1 &",
+        "./bin/job",
+        "/missing/job",
+    ],
+)
+def test_ordinary_command_gets_no_warning(command: str) -> None:
+    assert warn(command) == []
+
+
+def test_settings_can_make_a_trap_harmless() -> None:
+    assert warn("true &> log", "bash") == warn("true &", options="--stop-leftovers-after 5") == []
