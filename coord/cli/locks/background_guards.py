@@ -4,8 +4,8 @@ import signal
 import socket
 import subprocess
 import sys
-from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from typing import Final
 
 import trio
@@ -53,14 +53,16 @@ class BackgroundGuards:
         """Wait until the source was killed. The current runs continue, but no further run can start."""
         await trio.lowlevel.wait_readable(self._link)
 
-    @asynccontextmanager
-    async def start_guard(self, request: GuardRequest) -> AsyncIterator[GuardedCommand]:
-        """Start the guard of one run. Raises `GuardDied` and `OSError`."""
+    async def start_guard(self, request: GuardRequest) -> GuardedCommand:
+        """Start the guard of one run. The caller must call `hang_up`. Raises `GuardDied` and `OSError`."""
         self._source.send_signal(signal.SIGCONT)  # a suspended source would leave the job locked on all machines
-        own_end, guard_end = socket.socketpair()
-        with own_end:
-            with guard_end:
-                async with self._sending:
-                    await trio.lowlevel.wait_writable(self._link)
+        with ExitStack() as on_error:
+            async with self._sending:  # a run that waits for its turn has no socket yet, so each run needs only one
+                await trio.lowlevel.wait_writable(self._link)
+                own_end, guard_end = socket.socketpair()
+                on_error.enter_context(own_end)
+                with guard_end:
                     socket.send_fds(self._link, [b"."], [guard_end.fileno()])
-            yield await GuardedCommand.greet_guard(own_end, request)
+            guarded = await GuardedCommand.greet_guard(own_end, request)
+            on_error.pop_all()
+        return guarded

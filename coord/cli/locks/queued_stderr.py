@@ -1,6 +1,6 @@
 """A stderr that never blocks the event loop of `coord cron`.
 
-The commands share that stream, and one of them can fill its pipe. A write that waits for the reader would cost all
+The lines of all runs go to that stream too, and can fill its pipe. A write that waits for the reader would cost all
 other runs their locks.
 """
 

@@ -120,7 +120,7 @@ def test_limits_of_a_line_stop_its_processes(start: Start, servers: str) -> None
     for pattern in "/slow: .* failed .*--max-hold", "/helper: .* succeeded", "/forgotten: .* exit code 124":
         host.until_logged(pattern)
 
-    assert "coord: /forgotten: cutting off" in host.log
+    assert "/forgotten: coord: cutting off" in host.log
 
 
 def test_sighup_reloads_only_a_correct_file_even_if_it_was_ignored(start: Start, servers: str, tmp_path: Path) -> None:
@@ -220,7 +220,7 @@ def test_orphans_are_reaped(start: Start, servers: str, tmp_path: Path) -> None:
     """The host adopts orphans as process 1 does."""
     adopt = "import os, sys, coord.platform.process as p; p.adopt_orphans(); os.execv(sys.argv[1], sys.argv[1:])"
     daemon = "import os, time; os.setsid(); print(os.getpid(), flush=True); time.sleep(2)"
-    line = f"test -e pid || {{ {sys.executable} -c '{daemon}' > pid & }}"
+    line = f"test -e pid || {{ {sys.executable} -c '{daemon}' > pid 2>&1 & }}"
     host = start(EACH_SECOND.format("job", line), prefix=[sys.executable, "-c", adopt])
     (pid,) = wait_until(lambda: read_lines(tmp_path / "pid"))
 

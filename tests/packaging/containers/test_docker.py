@@ -92,5 +92,5 @@ def test_crontab_is_reloaded_reaps_orphans_and_stops_gracefully(host: Host, comm
 
     assert host.run("docker wait cron") == "0"
     log = host.run("docker logs cron")
-    assert len(re.findall("/long: .* started", log)) == len(re.findall("(?m)^finished", log))
+    assert len(re.findall("/long: .* started", log)) == len(re.findall("(?m)^/long: finished", log))
     assert "failed after" not in log

@@ -1,0 +1,255 @@
+"""The relay of a run's output, and the guard that reports on it."""
+
+import os
+import signal
+import socket
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, suppress
+from functools import partial
+from pathlib import Path
+
+import pytest
+import trio
+
+from coord.cli.locks import guard_source
+from coord.cli.locks.background_guards import BackgroundGuards
+from coord.cli.locks.guard_source import GuardRequest
+from coord.cli.locks.run_output import MAX_LINE_BYTES, READ_BYTES, Relay
+from tests.waiting import WAIT_TIMEOUT, wait_until
+
+StartRelay = Callable[[int], tuple[Relay, int]]
+
+
+@pytest.fixture
+def stack() -> Iterator[ExitStack]:
+    with ExitStack() as stack:
+        yield stack
+
+
+@pytest.fixture
+def start(stack: ExitStack) -> StartRelay:
+    """Start a relay to this descriptor. Return it with the descriptor that stands for a command's stdout."""
+
+    def start_relay(output: int) -> tuple[Relay, int]:
+        stream = os.dup(output)
+        relay = Relay(b"/job: ", stream)
+        for descriptor in stream, relay._input, relay._output:
+            stack.callback(os.close, descriptor)
+        relay.daemon = True
+        relay.start()
+        return relay, stream
+
+    return start_relay
+
+
+@pytest.fixture
+def log(tmp_path: Path, stack: ExitStack) -> int:
+    return stack.enter_context((tmp_path / "log").open("wb")).fileno()
+
+
+@pytest.fixture
+def full_pipe(stack: ExitStack) -> tuple[int, int]:
+    """A non-blocking pipe that is full of zeros."""
+    reader, writer = os.pipe()
+    stack.callback(os.close, reader)
+    stack.callback(os.close, writer)
+    os.set_blocking(writer, False)
+    with suppress(BlockingIOError):
+        while True:
+            os.write(writer, bytes(4096))
+    return reader, writer
+
+
+def read_until(reader: int, end: bytes) -> bytes:
+    data = b""
+    while not data.endswith(end):
+        data += os.read(reader, READ_BYTES)
+    return data.lstrip(b"\0")
+
+
+def finish(relay: Relay, stall_timeout: float = WAIT_TIMEOUT) -> int:
+    relay.restore()
+    relay.drain(stall_timeout)
+    return relay.give_up()
+
+
+def test_each_line_arrives_whole_and_unchanged_behind_the_label(start: StartRelay, log: int, tmp_path: Path) -> None:
+    relay, stream = start(log)
+
+    os.write(stream, b"one\n\n\xff\0\rtw")
+    wait_until((tmp_path / "log").read_bytes)
+    os.write(stream, b"o\nthe end")
+
+    assert finish(relay) == 0
+    assert (tmp_path / "log").read_bytes() == b"/job: one\n/job: \n/job: \xff\0\rtwo\n/job: the end\n"
+
+
+@pytest.mark.parametrize(("size", "count"), [(MAX_LINE_BYTES, 1), (MAX_LINE_BYTES + 3 * READ_BYTES, 2)])
+def test_only_a_huge_line_is_broken(start: StartRelay, log: int, tmp_path: Path, size: int, count: int) -> None:
+    relay, stream = start(log)
+
+    os.write(stream, b"x" * size + b"\n")
+
+    assert finish(relay) == 0
+    lines = [line.removeprefix(b"/job: ") for line in (tmp_path / "log").read_bytes().splitlines()]
+    assert (len(lines), b"".join(lines)) == (count, b"x" * size)
+
+
+def test_lines_wait_for_a_slow_reader(start: StartRelay, full_pipe: tuple[int, int]) -> None:
+    relay, stream = start(full_pipe[1])
+    os.write(stream, b"one\ntwo\n")
+    relay.restore()
+    relay.drain(0.01)
+
+    assert read_until(full_pipe[0], b"two\n") == b"/job: one\n/job: two\n"
+    assert finish(relay) == 0
+
+
+def test_lines_for_a_stalled_reader_are_counted(start: StartRelay, full_pipe: tuple[int, int]) -> None:
+    relay, stream = start(full_pipe[1])
+    os.write(stream, b"one\ntwo\nth")
+    wait_until(lambda: relay._waiting)
+    os.write(stream, b"ree\nfour\nfive")
+
+    assert finish(relay, stall_timeout=0.01) == 5
+
+    read_until(full_pipe[0], b"\n")
+    relay.join(WAIT_TIMEOUT)
+
+
+def test_lines_for_a_closed_reader_are_counted_and_fail_no_write(start: StartRelay, stack: ExitStack) -> None:
+    reader, writer = os.pipe()
+    os.close(reader)
+    stack.callback(os.close, writer)
+    relay, stream = start(writer)
+
+    os.write(stream, b"a line\n" * 30_000)
+
+    assert finish(relay) == 30_000
+
+
+def test_daemon_delays_no_end_and_can_write_later(start: StartRelay, log: int, tmp_path: Path) -> None:
+    relay, stream = start(log)
+    daemon = os.dup(stream)
+
+    assert finish(relay, stall_timeout=threading.TIMEOUT_MAX) == 0
+    os.write(daemon, b"later\n")
+    os.close(daemon)
+
+    relay.join(WAIT_TIMEOUT)
+    assert (tmp_path / "log").read_bytes() == b"/job: later\n"
+
+
+@pytest.mark.needs_linux("the lock of a pipe")
+def test_long_line_keeps_other_runs_out_until_its_end(start: StartRelay, full_pipe: tuple[int, int]) -> None:
+    try_lock = [sys.executable, "-IS", "-c", "import fcntl; fcntl.lockf(1, fcntl.LOCK_EX | fcntl.LOCK_NB)"]
+    call = partial(subprocess.call, try_lock, stdout=full_pipe[1], stderr=subprocess.DEVNULL)
+    relay, stream = start(full_pipe[1])
+
+    os.write(stream, b"x" * 10_000 + b"\n")
+    wait_until(lambda: call() == 1)
+    read_until(full_pipe[0], b"\n")
+    wait_until(lambda: call() == 0)
+
+    assert finish(relay) == 0
+
+
+def test_drain_waits_as_long_as_the_reader_takes_lines(start: StartRelay, log: int) -> None:
+    relay, stream = start(log)
+    os.write(stream, b"a line\n")
+    finish(relay)
+    waits = []
+
+    def take_a_line_twice(timeout: float) -> None:
+        waits.append(timeout)
+        relay._written += len(waits) <= 2
+
+    relay.is_alive, relay.join = lambda: True, take_a_line_twice  # type: ignore[method-assign, assignment]
+    relay.drain(30)
+
+    assert waits == [30, 30, 30]
+
+
+def test_stalled_stdout_releases_the_outcome_before_it_loses_lines(
+    start: StartRelay, full_pipe: tuple[int, int], stack: ExitStack, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def read_after_the_outcome() -> None:
+        messages.append(own_end.recv(100))
+        time.sleep(0.05)  # a guard that does not wait any further would now give up
+        read_until(full_pipe[0], b"\n")
+        messages.append(own_end.recv(100))
+
+    monkeypatch.setattr(guard_source, "STDOUT_PATIENCE", 0.01)
+    stack.callback(signal.signal, signal.SIGCHLD, signal.getsignal(signal.SIGCHLD))
+    own_end, guard_end = map(stack.enter_context, socket.socketpair())
+    relay, stream = start(full_pipe[1])
+    os.write(stream, b"a line\n")
+    relay.restore()
+    messages: list[bytes] = []
+    reader = threading.Thread(target=read_after_the_outcome, daemon=True)
+    reader.start()
+
+    guard_source._finish_output(guard_end, [relay])
+
+    reader.join(WAIT_TIMEOUT)
+    assert messages == [b"drained\n", b"lost 0\n"]
+
+
+def run_in_guard(script: str, stdout: int, stderr: int, on_drained: Callable[[], None]) -> tuple[int, int]:
+    """Run a script while coord has these streams. Return its exit code, and the number of lost lines."""
+
+    async def run(guards: BackgroundGuards) -> tuple[int, int]:
+        guarded = await guards.start_guard(GuardRequest("/job: ", ["sh", "-c", script], "", "/"))
+        ended = await guarded.run({}, lambda: WAIT_TIMEOUT, kill_after=1, margin=1)
+        return ended.exit_code, await guarded.hang_up(on_drained)
+
+    with ExitStack() as stack:
+        for stream, replacement in (1, stdout), (2, stderr):
+            original = os.dup(stream)
+            stack.callback(os.close, original)
+            stack.callback(os.dup2, original, stream)
+            os.dup2(replacement, stream)
+        return trio.run(run, stack.enter_context(BackgroundGuards.start_source()))
+
+
+@pytest.mark.e2e
+def test_guard_reports_after_the_last_line_and_counts_lost_ones(full_pipe: tuple[int, int], tmp_path: Path) -> None:
+    """stdout refuses each write. stderr is full until the reader begins, which is after the command's end."""
+    read: list[bytes] = []
+    has_begun = threading.Event()
+    seen_at_report: list[bool] = []
+
+    def read_late() -> None:
+        wait_until((tmp_path / "ended").exists)
+        time.sleep(0.2)  # a guard that does not wait for the reader would now report
+        has_begun.set()
+        read.append(read_until(full_pipe[0], b"\n"))
+
+    reader = threading.Thread(target=read_late, daemon=True)
+    reader.start()
+    script = f"echo one; echo two; echo three > /dev/stderr; : > {tmp_path}/ended; exit 7"
+    with open(os.devnull, "rb") as read_only:
+        result = run_in_guard(
+            script, read_only.fileno(), full_pipe[1], lambda: seen_at_report.append(has_begun.is_set())
+        )
+    reader.join(WAIT_TIMEOUT)
+
+    assert (result, seen_at_report, read) == ((7, 2), [True], [b"/job: three\n"])
+
+
+@pytest.mark.e2e
+def test_guard_keeps_the_order_of_one_log_and_stays_for_a_daemon(log: int, tmp_path: Path) -> None:
+    os.mkfifo(tmp_path / "go")
+    daemon = f"import os; os.setsid(); os.fork() or print(open('{tmp_path}/go').read())"
+    lines = "for n in 1 3 5 7; do echo $n; echo $((n + 1)) >&2; done"
+    script = f'{lines}; {sys.executable} -IS -c "{daemon}"; exit'
+
+    assert run_in_guard(script, log, log, lambda: None) == (0, 0)
+    (tmp_path / "go").write_text("9")
+
+    wait_until(lambda: b"9" in (tmp_path / "log").read_bytes())
+    assert (tmp_path / "log").read_text() == "".join(f"/job: {number}\n" for number in range(1, 10))
