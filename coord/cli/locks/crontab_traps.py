@@ -18,7 +18,7 @@ def find_trap(
     """Return a warning with the line to write, or None. `has_helper`: the job has `--stop-leftovers-after`."""
     line = _Command(re.sub(r"\\([%\\])", r"\1", text))
     is_dash = os.path.basename(os.path.realpath(variables["SHELL"])) == "dash"
-    above = ""
+    shell = ""
     if line.text != split_input(text)[0]:
         line.reasons.append("the command ends at the first `%`, and the rest is its input")
     line.repair(r"[\xa0\u202f]", " ", "the shell does not split words at a no-break space")
@@ -35,7 +35,7 @@ def find_trap(
     if "pipefail" not in line.text + variables.get("SHELLOPTS", "") and not line.has(r"^echo [^|]*\|[^|]*$|\bcase\b"):
         reason = "a failure before `|` counts as a success"
         if line.repair(r"^(?=.*(?<![|>])\|(?!\|))", "set -o pipefail; ", reason) and is_dash:
-            above = "`SHELL=/bin/bash` above "
+            shell = "`SHELL=/bin/bash` at the top, and "
 
     program = re.match(r"[\w.-]+/[\w./-]+(?![^\s;&|<>])", text)
     if program and not os.path.exists(os.path.join(directory, program[0])):
@@ -44,7 +44,7 @@ def find_trap(
         line.reasons.append(f"the command runs in {directory}, which has no {program[0]}")
 
     escaped = re.sub(r"\\(?=[\\%])|%", r"\\\g<0>", line.text)
-    return f"{'; '.join(dict.fromkeys(line.reasons))}; write {above}`{schedule} {escaped}`" if line.reasons else None
+    return f"{'; '.join(dict.fromkeys(line.reasons))}; write {shell}`{schedule} {escaped}`" if line.reasons else None
 
 
 class _Command:

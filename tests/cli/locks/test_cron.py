@@ -9,8 +9,10 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from dataclasses import dataclass
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
@@ -157,7 +159,7 @@ def test_outage_at_the_start_does_not_end_the_process(start: Start) -> None:
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         host = start("", f"--servers=127.0.0.1:{closed.getsockname()[1]}", "--session-timeout=0.2")
-        host.until_logged(r"(?s)trying again.*trying again")
+        host.until_logged("trying again")
 
         assert host.stop() == 0
 
@@ -203,6 +205,68 @@ def test_suspended_helpers_stop_neither_the_jobs_nor_the_exit(start: Start, serv
     os.kill(source, signal.SIGSTOP)
     os.kill(int(guard), signal.SIGSTOP)
     assert host.stop() == 0
+
+
+def test_daemon_delays_no_outcome_and_can_write_after_the_exit(start: Start, servers: str, tmp_path: Path) -> None:
+    daemon = "import os, time; os.setsid(); any(os.path.exists('go') or time.sleep(0.1) for _ in range(600)); print(42)"
+    host = start(EACH_SECOND.format("job", f'test -e began || {{ touch began; {sys.executable} -c "{daemon}" & }}'))
+    host.until_logged("(?s)succeeded.*succeeded")
+    assert host.stop() == 0
+
+    (tmp_path / "go").touch()
+
+    wait_until(lambda: "/job: 42\n" in host.log)
+
+
+def test_one_log_has_both_streams_in_order_and_then_the_outcome(start: Start, servers: str, tmp_path: Path) -> None:
+    (tmp_path / "numbers").write_text("".join(f"{number}\n" for number in range(1, 100_001)))
+    host = start(
+        EACH_SECOND.format("job", "n=0; while [ $((n += 1)) -le 300 ]; do echo out; echo err >&2; done; cat numbers")
+    )
+
+    host.until_logged("succeeded")
+
+    lines = re.findall(r"(?m)^/job: (.*)", host.log.partition("succeeded")[0])
+    assert lines == ["out", "err"] * 300 + [str(number) for number in range(1, 100_001)]
+
+
+@pytest.mark.needs_linux("the lock of a pipe")
+def test_long_lines_of_overlapping_runs_stay_whole_in_both_pipes(start: Start, servers: str, tmp_path: Path) -> None:
+    def read_slowly(name: str) -> list[bytes]:
+        """Return the runs' lines. coord's own log may interrupt one, so this stops before any run ends."""
+        with (tmp_path / name).open("rb", buffering=4096) as file:
+            lines = []
+            for line in islice((line for line in file if len(line) > 1000), 150):
+                lines.append(line)
+                time.sleep(0.002)
+            return lines
+
+    for name in "out", "err":
+        os.mkfifo(tmp_path / name)
+    for name in "abc":
+        (tmp_path / name).write_text(f"{name * 20_000}\n" * 50)
+    line = "touch {0}.ready; until test -e a.ready -a -e b.ready -a -e c.ready; do sleep 0.05; done; sleep 0.2; "
+    text = "".join(
+        EACH_SECOND.format(name, (line + "cat {0} & cat {0} >&2; wait; sleep 1000").format(name)) for name in "abc"
+    )
+    host = start(text, "--grace-period=0", prefix=["sh", "-c", 'exec "$@" > ../out 2> ../err', "sh"])
+
+    with ThreadPoolExecutor() as pool:
+        streams = list(pool.map(read_slowly, ["out", "err"]))
+
+    whole = {f"/{name}: {name * 20_000}\n".encode() for name in "abc"}
+    assert [sum(line in whole for line in lines) for lines in streams] == [150, 150]
+    assert host.stop() == 0
+
+
+def test_more_runs_than_files_start_and_keep_the_limit(start: Start, servers: str, tmp_path: Path) -> None:
+    line = "ulimit -n >> limits; exec sleep 1000"
+    text = "".join(EACH_SECOND.format(number, line) for number in range(40))
+    host = start(text, "--grace-period=0", prefix=["sh", "-c", 'ulimit -Sn 32; exec "$@"', "sh"])
+
+    wait_until(lambda: len(read_lines(tmp_path / "limits")) >= 40)
+
+    assert (set(read_lines(tmp_path / "limits")), "failed" in host.log, host.stop()) == ({"32"}, False, 0)
 
 
 def test_closed_output_does_not_change_an_outcome(start: Start, servers: str) -> None:

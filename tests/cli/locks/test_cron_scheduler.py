@@ -1,15 +1,17 @@
 """The jobs of a crontab on several hosts, in virtual time. A function stands for the commands."""
 
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
+from types import SimpleNamespace
 
 import pytest
 import trio
 
 import coord
 from coord.cli.common.cluster import ClusterOptions
+from coord.cli.locks import cron_scheduler
 from coord.cli.locks.cron_scheduler import ERROR_DELAY, Scheduler
 from coord.cli.locks.crontab import Job, parse_crontab
 from coord.cli.locks.run_options import LockOptions
@@ -36,6 +38,9 @@ class Hosts:
         await trio.sleep(float(job.command.split()[1]))
         self.finished.append((job.path, run.scheduled_at.isoformat()[11:], job.command))
 
+    def log(self, path: str, _: str) -> None:
+        self.logged.append(path)
+
     def load(self, text: str) -> None:
         for scheduler in self.schedulers:
             scheduler.replace_jobs(parse_crontab(f"CRON_TZ=UTC\n{text}", "tab").jobs)
@@ -49,7 +54,7 @@ async def serving(world: coord.SimulatedWorld, text: str, count: int = 2) -> Asy
     hosts = Hosts()
     async with trio.open_nursery() as tasks:
         for _ in range(count):
-            hosts.schedulers.append(Scheduler(OPTIONS, hosts.run_job, lambda path, _: hosts.logged.append(path)))
+            hosts.schedulers.append(Scheduler(OPTIONS, hosts.run_job, hosts.log, nullcontext))
             tasks.start_soon(hosts.schedulers[-1].serve, await world.connect())
         hosts.load(text)
         yield hosts
@@ -118,8 +123,11 @@ async def test_reload_changes_and_adds_jobs() -> None:
     assert hosts.finished == [(f"/{name}", "12:01:00+00:00", f"echo {number}") for number, name in enumerate("abc", 1)]
 
 
-async def test_job_with_a_foreign_znode_is_logged_once_and_runs_after_the_repair() -> None:
+async def test_job_with_a_foreign_znode_is_logged_once_and_runs_after_the_repair(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     text = "# coord: /a\n* * * * * echo 0\n# coord: /b\n* * * * * echo 0"
+    monkeypatch.setattr(cron_scheduler, "time", SimpleNamespace(time=NOON.timestamp))  # all attempts see one tick
     async with coord.simulated(servers=1, start=NOON) as world:
         operator = await world.connect()
         await operator.put("/a", b"settings")
@@ -134,7 +142,7 @@ async def test_job_with_a_foreign_znode_is_logged_once_and_runs_after_the_repair
 
 
 async def test_closed_client_ends_serve_with_a_bare_error() -> None:
-    scheduler = Scheduler(OPTIONS, Hosts().run_job, print)
+    scheduler = Scheduler(OPTIONS, Hosts().run_job, print, nullcontext)
     scheduler.replace_jobs(parse_crontab("CRON_TZ=UTC\n# coord: /a\n@daily true\n# coord: /b\n@daily true", "tab").jobs)
     async with client_of(InlineServer()) as client:
         pass

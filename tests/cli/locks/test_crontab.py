@@ -10,7 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from coord.cli.common.exit_codes import Failure
-from coord.cli.locks.crontab import MAX_FILE_BYTES, MAX_LINES, Job, Timing, parse_crontab, read_crontab
+from coord.cli.locks.crontab import MAX_LINES, Job, Timing, parse_crontab
+from coord.cli.locks.crontab_file import MAX_FILE_BYTES, CrontabFile
 from coord.platform import time_zones
 from tests.cli.commands import Ended, Shell
 
@@ -202,7 +203,7 @@ def test_file_from_windows_changes_nothing(tmp_path: Path) -> None:
     file = tmp_path / "crontab"
     file.write_text(SAMPLE.rstrip("\n"), encoding="utf-8-sig", newline="\r\n")
 
-    assert read_crontab(file).jobs == parse(SAMPLE)
+    assert CrontabFile(file).load().jobs == parse_crontab(SAMPLE, str(file)).jobs
 
 
 @pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "latin-1"])
