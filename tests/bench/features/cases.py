@@ -62,6 +62,7 @@ CASES: Final = {
     "commands/import": Case("`import` of {} znodes", 1000, "coord import previous /copy", (*_RECORDS, _EXPORT)),
     "commands/backup": Case("`backup` of {} znodes", 10_000, "coord backup backup", _RECORDS),
     "commands/cron": Case("`cron` with one tick of {} lines", 100, "coord cron previous", ("write_crontab",)),
+    "commands/output": Case("`cron` relays {} lines of a run", 100_000, "relay_output"),
     "top/once": Case("`top --once` with {} leases", 1000, "coord top --once", _LEASES),
     "top/json": Case("`top --json` with {} leases", 1000, "coord top --json", _LEASES),
     "top/live": Case(f"{LIVE_SECONDS:g} s of `top` with {{}} leases", 1000, LIVE_TOP, _LEASES),

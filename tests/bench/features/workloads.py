@@ -66,6 +66,19 @@ async def write_crontab(client: Client, size: int) -> None:
     sys.stdout.writelines([f"CRON_TZ=UTC\nHOME={os.getcwd()}\n", *lines])
 
 
+async def relay_output(client: Client, size: int) -> None:
+    """Do the work of a run's guard, whose CPU time is not part of that of `coord cron`. A line has 80 bytes."""
+    from coord.cli.locks.run_output import Relay
+
+    with measured():
+        relay = Relay(b"/jobs/backup: ", 1)
+        relay.start()
+        command = await asyncio.create_subprocess_shell(f"yes {'x' * 79} | head -n {size}")
+        await command.wait()
+        relay.restore()
+        relay.join()
+
+
 async def run_periodic_jobs(client: Client, size: int) -> None:
     async def run(path: str) -> None:
         async with client.once_per(path, 3600):
