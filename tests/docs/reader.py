@@ -16,6 +16,7 @@ SITE = ROOT / "coord" / "docs"
 CLIENT_GUIDE = "coord/docs/guides/connecting.md"
 """Its first `pip install` command installs only the client."""
 LEASES_GUIDE = "coord/docs/guides/leases.md"
+JOBS_GUIDE = "coord/docs/guides/periodic-jobs.md"
 SQL_GUIDE = "coord/docs/guides/sql.md"
 TESTING_GUIDE = "coord/docs/guides/testing.md"
 ENDLESS_ELECTIONS = ("README.md", "coord/docs/index.md")
@@ -68,6 +69,11 @@ def is_endless(page: str, example: Example) -> bool:
 def needs_credentials(page: str, example: Example) -> bool:
     """Whether the example needs a profile, a certificate or a password. `test_connecting.py` runs such examples."""
     return page == CLIENT_GUIDE and "\nclient = connect(" in example.text
+
+
+def needs_crontab(page: str, example: Example) -> bool:
+    """Whether the example needs a running `coord cron`. `test_periodic_jobs.py` runs such examples."""
+    return page == JOBS_GUIDE and example.language == "console"
 
 
 def needs_opentelemetry(example: Example) -> bool:

@@ -87,7 +87,6 @@ def test_operations(install: Callable[[str], Environment], network: str, tmp_pat
     assert all(decode_commands(*section) for section in CHECKS)
     script = FUNCTIONS + "".join("".join(decode_commands(*section)) + checks for section, checks in CHECKS.items())
     script = script.replace("for n in 1 2 3", "for n in 1 3 4")  # the restores follow the replacement of member 2
-    script = script.replace("/jobs/backup --cron", "/jobs/backup --force --cron")  # as the guide advises for a trial
     environment = install(FULL_INSTALLATION)
 
     run_script(script.replace("127.0.0.1", f"{network}.1"), environment, tmp_path, 300)

@@ -35,6 +35,7 @@ from tests.docs.reader import (
     is_excerpt,
     mask_varying_values,
     needs_credentials,
+    needs_crontab,
     needs_opentelemetry,
     run,
     run_script,
@@ -45,6 +46,7 @@ from tests.waiting import wait_until
 NEED_ONLY_THE_CLIENT = (
     *("connecting", "configuration", "elections", "workers", "queues", "replicated-state"),
     *("recipes", "other-languages", "frameworks", "from-kazoo-or-redis", "locks", "leases", "periodic-jobs"),
+    "single-runs",
 )
 """The guides whose examples run on asyncio without the server's package, and then on trio."""
 PAGES = {  # and the commands that install what they need
@@ -174,7 +176,7 @@ def test_examples_run_twice(page: str, server: str, install: Callable[[str], Env
         for command in (commands[0], commands[-1])
         for example in examples_in(page)
         if example.language in RUNNERS and not is_endless(page, example) and not needs_credentials(page, example)
-        if not is_excerpt(example) and not needs_opentelemetry(example)
+        if not is_excerpt(example) and not needs_opentelemetry(example) and not needs_crontab(page, example)
         for complaint in RUNNERS[example.language](
             example.text, scene_of(page, example.text), install(command) | {"COORD_SERVERS": server}, tmp_path
         )
