@@ -1,6 +1,7 @@
 """A client with a login that names no ACL creates protected znodes below a protected parent."""
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Final
 
 import anyio
@@ -9,15 +10,12 @@ import pytest
 from coord.core.state.log.feature_levels import PROTECTION_LEVEL
 from coord_client import ACL, CREATOR_ALL_ACL, INHERITED_ACL, OPEN_ACL_UNSAFE, READ_ACL_UNSAFE, Client, Create
 from coord_client._connecting import open_client
-from coord_client._session import connection
-from coord_protocol.errors import NoAuth, NodeExists
-from coord_protocol.extensions import GAPS_VERSION
+from coord_protocol.errors import ExtensionUnavailable, NoAuth, NodeExists
 from coord_protocol.records import Permission, encode_acls
-from coord_protocol.requests import OpCode
 from tests.client.acls import assert_protected, entry, log_in
 from tests.client.backends import on_both_backends
 from tests.client.every_recipe import USES
-from tests.client.inline_server import Action, InlineServer, Once
+from tests.client.inline_server import InlineServer
 
 at_both_levels: Final = pytest.mark.parametrize("level", [PROTECTION_LEVEL - 1, PROTECTION_LEVEL])
 
@@ -125,17 +123,11 @@ async def test_set_acl_protects_an_existing_child(level: int) -> None:
             await eve.get("/a/b")
 
 
-def offer_earlier_version(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Make the next handshakes end as with a server of the previous release."""
-    monkeypatch.setattr(connection, "EXTENSIONS_VERSION", GAPS_VERSION)
-
-
 @on_both_backends
-async def test_earlier_server_gets_the_open_acl_and_the_client_warns_once_of_a_protected_parent(
-    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+async def test_zookeeper_gets_the_open_acl_and_the_client_warns_once_of_a_protected_parent(
+    caplog: pytest.LogCaptureFixture,
 ) -> None:
-    offer_earlier_version(monkeypatch)
-    server = InlineServer()
+    server = InlineServer(extensions=False)
     async with log_in(server, "ann") as ann:
         await ann.ensure_path("/open/a")
         await ann.create("/closed", acl=CREATOR_ALL_ACL)
@@ -143,23 +135,15 @@ async def test_earlier_server_gets_the_open_acl_and_the_client_warns_once_of_a_p
         assert not caplog.records
 
         for name, create in CREATES.items():
-            await create(ann, f"/closed/{name}")
+            with suppress(ExtensionUnavailable):
+                await create(ann, f"/closed/{name}")
         for name, use in USES.items():
-            async with use(ann, f"/closed/recipes/{name}"):
-                pass
+            with suppress(ExtensionUnavailable):
+                async with use(ann, f"/closed/recipes/{name}"):
+                    pass
 
         assert {znode.acl for path, znode in server.znodes.items() if path != "/closed"} == {OPEN_ACL_UNSAFE}
         assert ["/closed" in record.getMessage() for record in caplog.records] == [True]
-
-
-@on_both_backends
-async def test_write_continues_on_an_earlier_server(monkeypatch: pytest.MonkeyPatch) -> None:
-    server = InlineServer()
-    async with log_in(server, "ann") as ann:
-        offer_earlier_version(monkeypatch)
-        server.on_request = Once(Action.CUT_BEFORE, OpCode.CREATE2)
-
-        assert await ann.create("/a") == "/a"
 
 
 @on_both_backends

@@ -19,7 +19,7 @@ read_only/          moves between servers with and without a quorum, for a clien
 request             a request, from its creation to its outcome
 writes              the order of writes across connections, so that each takes effect exactly once
 poison_requests     the detection of a request that breaks each connection
-acl_fallback        the open ACL in place of `INHERITED_ACL`, for servers that lack it
+acl_fallback        the open ACL in place of `INHERITED_ACL`, for a ZooKeeper
 chroot              the conversion between the client's paths and the server's paths
 watches             the tasks that wait for events
 watch_registration  the requests that set, restore and remove watches

@@ -1,4 +1,4 @@
-"""Replaces `INHERITED_ACL` by the open ACL for a ZooKeeper, or for a server of an earlier release.
+"""Replaces `INHERITED_ACL` by the open ACL for a ZooKeeper.
 
 The replacement happens when a request is sent, because a write can wait for a connection, or continue on another
 server. The client cannot derive the ACL itself: a server hides password hashes, and a read before each create would let
@@ -114,5 +114,5 @@ class AclFallback:
             warn = self._session.options.warn_of_open_znodes or log.warning
             warn(
                 f"{path} is protected, but new znodes below it are open to all clients, because the server is a"
-                " ZooKeeper or an earlier release of coord: set a default ACL, or upgrade the servers"
+                " ZooKeeper: set a default ACL"
             )

@@ -118,7 +118,7 @@ class SessionTask:
             transport.submit(request)
         if session.has_extensions and not session.is_read_only:
             transport.connection.number_writes(session.write_numbers, session.connections)
-        if not session.has_protection:
+        if not session.has_extensions:
             transport.connection.adapt_body = self._acl_fallback.adapt_body
 
         if session.held_writes.needs_recall:

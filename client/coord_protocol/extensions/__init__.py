@@ -66,8 +66,8 @@ of claim, settle, createDelayed and listItems are in `queues.py`, and the record
 firstContender are in `locks.py`. The records with which a client holds a lease are in `leases.py`, and those of
 getZnode and setDue are in `timers.py`.
 
-From version 1002 on, the field `acl` of a request may have the single entry (31, "inheritance", ""). The servers then
-derive the znode's ACL from the ACL of its parent, as `INHERITED_ACL` describes.
+The field `acl` of a request may have the single entry (31, "inheritance", ""). The servers then derive the znode's ACL
+from the ACL of its parent, as `INHERITED_ACL` describes.
 
 An error code from -1000 down is followed by an `ExtensionFailure`; standard opcodes never get such a code.
 
@@ -80,19 +80,9 @@ from typing import Final
 from coord_protocol.requests import OpCode
 
 FIRST_EXTENSIONS_VERSION: Final = 1000
-"""The version of the first release. Lower numbers belong to other protocols, such as that of ClickHouse Keeper."""
-
-# A version has one name for each of its features, so that a comparison says what it tests.
-GAPS_VERSION: Final = 1001
-"""The version from which the handshake can end with `ConnectGaps`."""
-COUNTER_TTL_VERSION: Final = 1002
-"""The version that adds addWithTTL and getTTL2."""
-LOCK_OUT_VERSION: Final = 1002
-"""The version from which readChanges fails at a change that a former ACL of the request's znode has hidden."""
-PROTECTION_VERSION: Final = 1002
-"""The version that adds `INHERITED_ACL` and putProtected."""
-TIMERS_VERSION: Final = 1002
-"""The version that adds getZnode, readHistory2 and setDue."""
+"""The lowest version that is coord's. Lower numbers belong to other protocols, such as that of ClickHouse Keeper."""
+OLDEST_EXTENSIONS_VERSION: Final = 1002
+"""The oldest version that this release speaks. Clients and servers refuse the other side if it has an older one."""
 EXTENSIONS_VERSION: Final = 1002
 """The newest version that this release speaks. A release that adds an opcode or a value of an enum increases it."""
 STATUS_ONLY_VERSION: Final = -EXTENSIONS_VERSION
@@ -106,6 +96,11 @@ EXTENSIONS_PATH: Final = "/zookeeper/ext"
 def negotiate_extensions(announced: int) -> int:
     """Return the newest version that this release shares with the other side of a connection; 0 for no extensions."""
     return min(announced, EXTENSIONS_VERSION) if announced >= FIRST_EXTENSIONS_VERSION else 0
+
+
+def is_outdated(version: int) -> bool:
+    """Return whether a negotiated version is too old for this release."""
+    return 0 < version < OLDEST_EXTENSIONS_VERSION
 
 
 def extensions_document() -> bytes:

@@ -7,7 +7,7 @@ from coord_protocol.records import StatField
 class ReadChangesRequest(Record):
     """Read one page of the changes at `path`. The request fails with `HistoryCompacted` if some are no longer stored.
 
-    From version 1002, it also fails in that way at a change that was made while the client could not read `path`.
+    It also fails in that way at a change that was made while the client could not read `path`.
 
     `is_recursive`: whether to include all changes below `path`, or only the creations and deletions of its children.
     `after`, `skip`: the position from the previous page, or a zxid and 0. `watch`: if this is the last page, set a

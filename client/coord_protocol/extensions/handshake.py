@@ -40,7 +40,7 @@ class ZxidGap(Record):
 
 
 class ConnectGaps(Record):
-    """The record that follows the `ConnectExtension` from version 1001 on, if the server has skipped zxids.
+    """The record that follows the `ConnectExtension` if the server has skipped zxids.
 
     `gaps`: the latest gaps, the oldest first.
     """

@@ -7,8 +7,16 @@ from typing import Final, NamedTuple
 
 import anyio
 
-from coord.admin.history.results import EPOCH, MILLISECOND, Gap, Moment, PastChange, PastZnode, from_epoch_ms
-from coord.admin.history.timers import TimerTable, call_if_known
+from coord.admin.history.results import (
+    EPOCH,
+    MILLISECOND,
+    Gap,
+    Moment,
+    PastChange,
+    PastZnode,
+    TimerTable,
+    from_epoch_ms,
+)
 from coord.admin.server_status import read_status
 from coord_client import Client
 from coord_client._operations.changes import EMPTY_PAGE_PAUSE
@@ -230,18 +238,16 @@ class HistoryReader:
             record.skip = page.skip
 
     async def _read_page(self, record: ReadHistoryRequest) -> HistoryPage:
-        if self.timers is not None:
-            request = Request(OpCode.READ_HISTORY2, record.encode(), record.path, is_repeatable=True)
-            if body := await call_if_known(self._session, request):
-                reply = HistoryPage2.decode(body)
-                for old in reply.old_timers:  # the oldest change comes last, so its timers stay
-                    change = reply.page.changes[old.index]
-                    self.timers[self._chroot.to_client(change.path), change.old_znode[0].stat.czxid] = old.timers
-                return reply.page
+        opcode = OpCode.READ_HISTORY if self.timers is None else OpCode.READ_HISTORY2
+        answer = await self._session.call_extension(Request(opcode, record.encode(), record.path, is_repeatable=True))
+        if self.timers is None:
+            return HistoryPage.decode(answer.frame, ANSWER_OFFSET)
 
-        request = Request(OpCode.READ_HISTORY, record.encode(), record.path, is_repeatable=True)
-        answer = await self._session.call_extension(request)
-        return HistoryPage.decode(answer.frame, ANSWER_OFFSET)
+        reply = HistoryPage2.decode(answer.frame, ANSWER_OFFSET)
+        for old in reply.old_timers:  # the oldest change comes last, so its timers stay
+            change = reply.page.changes[old.index]
+            self.timers[self._chroot.to_client(change.path), change.old_znode[0].stat.czxid] = old.timers
+        return reply.page
 
 
 def _convert_change(record: HistoryRecord, chroot: Chroot) -> PastChange:

@@ -6,6 +6,10 @@ from typing import Final, NamedTuple
 from coord.admin.recognition import Recipe, RecipeKind
 from coord_protocol.extensions.history import Actor, DeletionReason
 from coord_protocol.records import ACL, EventType, Stat
+from coord_protocol.timers import Timers
+
+TimerTable = dict[tuple[str, int], Timers]
+"""Timers by the path and the `czxid` of their znode. A missing entry means that they are unknown."""
 
 Moment = int | datetime | timedelta
 """A point in the history: a zxid, a time, or a `timedelta` before now. A time without a time zone is local."""

@@ -7,8 +7,8 @@ from typing import Final, NamedTuple
 from coord.admin import Moment, PastZnode
 from coord.admin.history.pages import HistoryReader
 from coord.admin.history.point_in_time import read_znodes
+from coord.admin.history.results import TimerTable
 from coord.admin.history.scanning import OnStep, all_paths, scan
-from coord.admin.history.timers import TimerTable
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.progress import Tally
 from coord.core.state.znodes.acl import ADMIN, permits
@@ -28,7 +28,7 @@ class StoredZnode(NamedTuple):
     acl: tuple[ACL, ...] | None
 
     timers: Timers | None
-    """None if they are unknown: ZooKeeper does not show them, and earlier releases did not record them."""
+    """None if they are unknown: ZooKeeper does not show them, and the history lacks them below `TIMERS_LEVEL`."""
 
 
 async def read_subtree(client: Client, root: str, tally: Tally, *, with_acls: bool) -> dict[str, StoredZnode]:

@@ -1,8 +1,8 @@
 """The TTLs and delays of a copy.
 
 A recreated znode gets its whole TTL again, because the remaining time would differ in each export. A delayed item is
-due at the same time as its original. An existing znode for which the file has no TTL keeps its own, because the files
-of earlier releases have no TTLs at all.
+due at the same time as its original. An existing znode for which the file has no TTL keeps its own, because a file
+from ZooKeeper has no TTLs at all.
 """
 
 from collections.abc import Mapping

@@ -5,7 +5,7 @@ A backup has the subjects that were admitted when it was taken. Only the folder 
 application, the oldest first, with "" for a removal. The list is in that file because a restore on a member's host gets
 no other file of the folder. A new application begins a new list, so it never gets the data of a former one.
 
-Earlier releases kept no list, and a copy of the folder may be outdated. Whenever the folder cannot confirm a saved
+An old folder may have no list, and a copy of the folder may be outdated. Whenever the folder cannot confirm a saved
 subject or name its successor, the restored cluster therefore admits no certificate, as after `coord app remove`.
 """
 
@@ -37,7 +37,7 @@ def record_subject(folder: Path, name: str, subject: str, *, replaces: str | Non
 
 
 def record_unlisted(folder: Path, hosts: Hosts) -> bool:
-    """List the applications that an earlier release has added. Return whether that has changed the file."""
+    """List the applications that the file lacks. Return whether that has changed the file."""
     lists = _complete_lists(folder, hosts)
     if lists == hosts.applications or not (folder / "apps").is_dir():
         return False

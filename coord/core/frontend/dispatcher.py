@@ -54,6 +54,10 @@ from coord.core.state.znodes.znode import APPS_PATH
 from coord_protocol.errors import HOW_TO_BECOME_OPERATOR, Code
 from coord_protocol.frames import LENGTH, REQUEST_HEADER
 from coord_protocol.numbering import FIRST_NUMBERED_XID, NUMBERED_WRITES, WriteNumber, split_numbered
+from coord_protocol.requests import OpCode
+
+_KEEPING_A_CONNECTION: Final = (OpCode.PING, OpCode.AUTH, OpCode.SASL, OpCode.CLOSE_SESSION)
+_OUTDATED_CLIENT: Final = "this client's coord is older than b10b717f: upgrade it, or run 0b28545c on the servers"
 
 LONG_MULTI_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 32 * 1024
 """A multi with more bytes than this is decoded in steps. Decoding a shorter multi takes up to 5 ms."""
@@ -167,7 +171,10 @@ class Dispatcher:
             self._context.touch(connection)
             return connection.block()
 
-        # Enforce application boundaries and read-only mode.
+        # Enforce the client's version, application boundaries and read-only mode.
+        if connection.caller.is_outdated and opcode not in _KEEPING_A_CONNECTION:
+            Reply(self._context.reply, connection, xid).fail(Code.EXTENSION_ERROR, _OUTDATED_CLIENT)
+            return Served.SLOW
         has_boundaries = connection.caller.application or APPS_PATH in self._machine.znodes
         if has_boundaries and self._refuse_beyond_boundary(connection, opcode, xid, frame):
             return Served.SLOW

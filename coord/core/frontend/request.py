@@ -53,6 +53,9 @@ class Caller(msgspec.Struct, gc=False):
     extensions_version: int = 0
     """Version of coord's extensions that the handshake has negotiated; 0 for a ZooKeeper client."""
 
+    is_outdated: bool = False
+    """Whether that version is too old. The client gets a new session only so that it can show the refusal."""
+
     is_status_only: bool = False
     """Whether the client has asked for no session. It may only log in, and read the status."""
 

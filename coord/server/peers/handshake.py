@@ -46,7 +46,7 @@ configuration skips that check, so the member refuses such a peer until it has c
 bytes that they need next. The caller sends exactly that many, so they never consume bytes after their message.
 """
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Collection, Generator
 from dataclasses import dataclass
 from enum import Enum
 from struct import Struct
@@ -231,6 +231,9 @@ class HandshakeState:
 
     announced_address: str = ""
     """Peer address with which this member has last reached a leader."""
+
+    outdated: Collection[tuple[MemberId, int]] = ()
+    """Member and incarnation of each process whose release is too old for a link. Only the log tells the release."""
 
     @property
     def address_to_verify(self) -> str:
@@ -419,6 +422,9 @@ def _check_sender(hello: LinkHello, me: HandshakeState) -> None:
         raise LinkRefused(f"member {sender} dialled member {me.member}: ids must be positive")
     if me.is_non_member(sender, hello.configuration):
         raise _build_non_member_refusal(hello, me.membership)
+
+    if (sender, hello.incarnation) in me.outdated:
+        raise LinkRefused(f"member {sender} runs a coord older than b10b717f: upgrade all members to 0b28545c first")
 
     if me.is_in_former_configuration and hello.configuration < me.membership.index:
         raise LinkRefused(

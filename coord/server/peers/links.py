@@ -214,7 +214,7 @@ class Links:
             await self._follow_membership(nursery)
 
     def members_changed(self) -> None:
-        """Update the links after a change of the newest configuration in the log."""
+        """Update the links after a change of the newest configuration in the log, or of the outdated members."""
         self._changed.set()
 
     # -- changes of members
@@ -229,6 +229,9 @@ class Links:
                 nursery.start_soon(self._keep_dialling, peer)
             if self._non_members():
                 nursery.start_soon(self._close_links_to_non_members)
+            for peer, incarnation in self._handshake_state().outdated:
+                if (link := self._state.established.get(peer)) and link.hello.incarnation == incarnation:
+                    self._hub.drop_peer(peer)  # the next handshake tells both sides why
             await self._changed.wait()
 
     def _addresses(self) -> dict[MemberId, str]:

@@ -6,11 +6,9 @@ from typing import Any, Final
 
 import pytest
 
-from coord.admin.history import timers
 from coord.testing.local.ports import free_ports
 from coord_client import WaitTimeout
 from coord_client.sync import Client
-from coord_protocol.extensions import EXTENSIONS_VERSION
 from tests.cli.commands import Shell
 from tests.cli.export_import.loading import load
 from tests.servers import serving, zookeeper_command
@@ -163,23 +161,6 @@ def test_zookeeper_without_ttls_takes_nothing_of_a_file_with_one(tmp_path: Path)
 
         assert load(shell, {"/a": "x" * 600_000, "/z": {"data": "", "ttl": 600}}).code == 1
         assert shell.ask("get", "/app").code == 1
-
-
-@on_coord
-def test_earlier_release_shows_the_timers_of_present_znodes(
-    shell: Shell, client: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    before = fill(client)
-    monkeypatch.setattr(timers, "TIMERS_VERSION", EXTENSIONS_VERSION + 1)
-
-    present = shell.ask("export", "/app")
-    client.delete("/app/alive")
-    past = shell.ask("export", "/app", "--at", str(before))
-
-    assert (present.document["znodes"]["/alive"]["ttl"], present.stderr) == (600.5, "")
-    assert "due" in present.document["znodes"][ITEM]
-    assert past.document["znodes"]["/alive"] == {"data": "ok"}
-    assert "/app/alive" in past.stderr
 
 
 @on_coord

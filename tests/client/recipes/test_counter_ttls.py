@@ -7,11 +7,9 @@ import pytest
 
 from coord.admin.requests import read_ttl_ms
 from coord_client import ACL, Check, Permission
-from coord_protocol.errors import Code, ExtensionUnavailable, LockLost, NoAuth, NodeExists
-from coord_protocol.extensions import EXTENSIONS_VERSION
-from coord_protocol.requests import OpCode
+from coord_protocol.errors import LockLost, NoAuth, NodeExists
 from tests.client.backends import on_asyncio
-from tests.client.inline_server import Action, InlineServer, Reply
+from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of
 
 NO_DELETE = [ACL(Permission.ALL & ~Permission.DELETE, "world", "anyone")]
@@ -91,35 +89,3 @@ async def test_ttl_is_no_way_to_delete_a_znode_that_must_stay() -> None:
         await server.prune()
 
         assert server.znodes["/kept/total"].data == server.znodes["/own"].data == b"7"
-
-
-@pytest.mark.parametrize("is_server_upgraded", [True, False])
-@on_asyncio
-async def test_counters_work_but_keep_their_ttls_during_a_rolling_upgrade(
-    monkeypatch: pytest.MonkeyPatch, *, is_server_upgraded: bool
-) -> None:
-    if not is_server_upgraded:
-        monkeypatch.setattr("coord_client._operations.ttls.COUNTER_TTL_VERSION", EXTENSIONS_VERSION + 1)
-    async with client_of(InlineServer(level=2)) as client:
-        for value in 1, 2:
-            assert (await client.counter("/plain").add(1)).value == value
-            assert (await client.counter("/lasting", ttl=None).add(1)).value == value
-            assert (await client.counter("/expiring", ttl=5).add(1)).value == value
-
-        with pytest.raises(NodeExists):
-            await client.counter("/expiring").add(1)
-        for path, ttl in ("/plain", 5), ("/expiring", 60), ("/expiring", None):
-            with pytest.raises(ExtensionUnavailable):
-                await client.counter(path, ttl=ttl).add(1)
-            assert await client.counter(path).value() == 2
-
-
-@on_asyncio
-async def test_addition_counts_once_if_it_reaches_a_server_that_cannot_decode_it() -> None:
-    server = InlineServer()
-    refusals = [Reply(Code.MARSHALLING_ERROR)]
-    server.on_request = lambda opcode, _: refusals.pop() if opcode is OpCode.MULTI and refusals else Action.SERVE
-    async with client_of(server) as client:
-        assert await client.counter("/n", ttl=5).add(1) == (1, 0)
-
-        assert await read_ttl_ms(client, "/n") == 5000

@@ -3,8 +3,9 @@
 import pytest
 
 from coord_protocol import extensions
+from coord_protocol.errors import Code
 from coord_protocol.frames import frame
-from coord_protocol.requests import ConnectRequest, ConnectResponse
+from coord_protocol.requests import ConnectRequest, ConnectResponse, GetDataRequest, OpCode
 from tests.core.world import TIMEOUT_MS, World
 
 
@@ -36,7 +37,7 @@ def test_unknown_protocol_version_is_answered_with_zookeepers(version: int) -> N
 
 
 @pytest.mark.parametrize("is_status_only", [False, True])
-@pytest.mark.parametrize(("client", "server", "agreed"), [(1001, 1000, 1000), (1000, 1001, 1000), (1002, 1001, 1001)])
+@pytest.mark.parametrize(("client", "server", "agreed"), [(1003, 1002, 1002), (1002, 1003, 1002), (1004, 1003, 1003)])
 def test_lower_version_of_the_extensions_is_negotiated(
     client: int, server: int, agreed: int, monkeypatch: pytest.MonkeyPatch, *, is_status_only: bool
 ) -> None:
@@ -46,6 +47,26 @@ def test_lower_version_of_the_extensions_is_negotiated(
 
     assert response.protocol_version == agreed
     assert response.read_only is is_status_only
+
+
+def test_outdated_client_is_refused_each_request() -> None:
+    client = World().client()
+    client.connect(version=1001)
+
+    assert client.ask(OpCode.GET_DATA, GetDataRequest("/", watch=False)).code == Code.EXTENSION_ERROR
+
+
+@pytest.mark.parametrize(("version", "keeps_session"), [(0, True), (1001, False), (1002, True)])
+def test_outdated_client_cannot_keep_a_session_whose_locks_it_cannot_release(version: int, keeps_session: bool) -> None:
+    world = World()
+    first, second = world.client(), world.client()
+    first.connect()
+    session = first.welcome()
+
+    second.send(frame(ConnectRequest(version, 0, 5000, session.session_id, session.password, False).encode()))
+    world.settle()
+
+    assert (second.welcome().session_id == session.session_id) is keeps_session
 
 
 @pytest.mark.parametrize("password", [None, b"", bytes(100)])

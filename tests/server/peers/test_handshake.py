@@ -395,3 +395,12 @@ def test_single_server_links_to_no_other_server(cluster: int, index: int, other:
     single = handshake_state(ONE, cluster, membership(index, Configuration((ONE,))))
 
     assert_refused(single, handshake_state(TWO, 0, other), "member 1 is a single server")
+
+
+def test_outdated_member_is_refused_until_it_has_restarted() -> None:
+    one, two = MemberId(1), MemberId(2)
+    me = replace(handshake_state(one), outdated=[(two, 1)])
+
+    with pytest.raises(LinkRefused, match="0b28545c"):
+        check_dialler(hello(two, one), me)
+    check_dialler(replace(hello(two, one), incarnation=2), me)

@@ -36,7 +36,6 @@ from coord.core.state.znodes.applications import find_first_zxid
 from coord.core.state.znodes.watches import Watches
 from coord.core.state.znodes.znode import ROOT, Znode
 from coord_protocol.errors import Code
-from coord_protocol.extensions import LOCK_OUT_VERSION
 from coord_protocol.extensions.changes import ChangeRecord, ChangesPage, ReadChangesRequest
 from coord_protocol.extensions.history import (
     DROPPED_ACL,
@@ -168,7 +167,7 @@ class _Selection:
 
         refusing = [acl for acl in acls if not permits(acl, READ, self._caller.identities)]
         self.has_met_dropped_acl |= bool(refusing) and all(acl == DROPPED_ACL for acl in refusing)
-        if refusing and self._caller.extensions_version >= LOCK_OUT_VERSION:
+        if refusing and self._caller.has_extensions:
             self.has_met_lock_out |= self._was_locked_out(change)
         return not refusing
 

@@ -1,9 +1,9 @@
 """Prepares the writes with `INHERITED_ACL` for the log.
 
-From `PROTECTION_LEVEL` on, each member finds the inherited ACL when it applies the command. During a rolling upgrade,
-the other members cannot do that yet. A refusal would stop the clients, and the open ACL would expose their data, so the
-client's server finds the ACL in its own state, and the log gets the entries. That state may lack a change of the
-parent's ACL that is still on its way.
+From `PROTECTION_LEVEL` on, each member finds the inherited ACL when it applies the command. A cluster that starts on
+older data stays below that level until all its members have run. A refusal would stop the clients, and the open ACL
+would expose their data, so the client's server finds the ACL in its own state, and the log gets the entries. That state
+may lack a change of the parent's ACL that is still on its way.
 """
 
 from typing import Final
@@ -17,7 +17,6 @@ from coord.core.state.log.feature_levels import PROTECTION_LEVEL
 from coord.core.state.machine import Machine
 from coord.core.state.znodes.acl import OPEN, Acl, count_acl_memory, inherit
 from coord.core.state.znodes.znode_operations import passes_on_acl
-from coord_protocol.extensions import PROTECTION_VERSION
 from coord_protocol.paths import is_valid_path, parent_of
 from coord_protocol.records import INHERITED_ACL
 
@@ -40,7 +39,7 @@ def prepare_acl(
     is_active = machine.feature_levels.active >= PROTECTION_LEVEL
 
     if body.acl is INHERITED_ACL:
-        if caller.extensions_version < PROTECTION_VERSION:
+        if not caller.has_extensions:
             body = replace(body, acl=())  # as in ZooKeeper, the scheme is invalid
         elif not is_active:
             acl = _predict_acl(machine, body.path, planned or {})

@@ -23,7 +23,6 @@ from coord.core.frontend.request import Caller, Request, RequestRefused, build_r
 from coord.core.frontend.subtrees.view import View
 from coord.core.state.znodes.acl import CREATE, DELETE, OPEN, Acl, is_stored_as, permits
 from coord_protocol.errors import Code
-from coord_protocol.extensions import PROTECTION_VERSION
 from coord_protocol.paths import is_valid_path, parent_of
 from coord_protocol.records import INHERITED_ACL
 
@@ -85,7 +84,7 @@ def check_permission(view: View, caller: Caller, path: str, permission: int) -> 
 def check_inherited_acl(caller: Caller, requested: Acl, inherited: Acl) -> None:
     """Raise `RequestRefused` if a client asks for another ACL than the ACL that a new znode inherits. Only the log
     stores ACLs, so the requested ACL would be lost. The open ACL asks for nothing."""
-    if requested == INHERITED_ACL and caller.extensions_version >= PROTECTION_VERSION:
+    if requested == INHERITED_ACL and caller.has_extensions:
         return
     if requested != OPEN and not is_stored_as(requested, caller.identities, inherited):
         text = (

@@ -6,12 +6,14 @@ from coord.core.frontend.turn.clock import TurnClock
 from coord.core.raft import EntryBatch, Raft
 from coord.core.raft.membership import Membership
 from coord.core.raft.ready import RaftEvent
+from coord.core.raft.types import MemberId
 from coord.core.replica.reporting.event_log import EventLog
 from coord.core.replica.reporting.events import (
     ClusterKnown,
     Event,
     FeatureLevelRaised,
     MembersKnown,
+    OutdatedMemberKnown,
     SnapshotInstalled,
 )
 from coord.core.state.machine import Machine
@@ -37,6 +39,7 @@ class Reporter:
         self.event_log = EventLog(raft.member)
         self._feature_level = machine.feature_levels.active
         self._membership: Membership | None = None
+        self._outdated: dict[MemberId, int] = {}
         self._is_cluster_known = False
 
     def on_raft_ready(self, events: Sequence[RaftEvent]) -> None:
@@ -55,6 +58,9 @@ class Reporter:
         if machine.feature_levels.active != self._feature_level:
             self._feature_level = machine.feature_levels.active
             self._on_event(FeatureLevelRaised(self._feature_level))
+        if machine.feature_levels.outdated != self._outdated:
+            self._outdated = dict(machine.feature_levels.outdated)
+            self._on_event(OutdatedMemberKnown())
         if machine.ended:
             self.report_ended()
         for alert in machine.indexes.take_alerts():

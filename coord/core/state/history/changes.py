@@ -125,7 +125,7 @@ class RecordedChange(msgspec.Struct, array_like=True, gc=False, tag_field="row",
 class TimedChange(RecordedChange, tag=2):
     """A deletion, or a write that changes a TTL, with the znode's old timers (`coord_protocol.timers.Timers`).
 
-    Below `TIMERS_LEVEL`, such a change is a plain `RecordedChange`, because an earlier release may have to read it.
+    Below `TIMERS_LEVEL`, such a change is a plain `RecordedChange`, because those levels have no other record.
     """
 
     ttl_ms: int
