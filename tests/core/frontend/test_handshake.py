@@ -59,14 +59,11 @@ def test_outdated_client_is_refused_each_request() -> None:
 @pytest.mark.parametrize(("version", "keeps_session"), [(0, True), (1001, False), (1002, True)])
 def test_outdated_client_cannot_keep_a_session_whose_locks_it_cannot_release(version: int, keeps_session: bool) -> None:
     world = World()
-    first, second = world.client(), world.client()
-    first.connect()
-    session = first.welcome()
+    session = world.client().connect()
 
-    second.send(frame(ConnectRequest(version, 0, 5000, session.session_id, session.password, False).encode()))
-    world.settle()
+    resumed = world.client().connect(session.session_id, session.password, version=version)
 
-    assert (second.welcome().session_id == session.session_id) is keeps_session
+    assert (resumed.session_id == session.session_id) is keeps_session
 
 
 @pytest.mark.parametrize("password", [None, b"", bytes(100)])
