@@ -25,15 +25,12 @@ def install(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Environ
     # The versions of the lock file: a new release of another package must not break the tests.
     versions = directory / "versions"
     uv("export", "--frozen", "--group", "ci", "--no-hashes", "--no-emit-workspace", "--output-file", versions)
-    # The server's wheel requires the client by path, for which uv may have cached an older build.
-    overrides = directory / "overrides"
-    overrides.write_text(f"coord-client @ {client.as_uri()}")
 
     @cache
     def installed(*packages: str) -> Environment:
         scripts = tmp_path_factory.mktemp("environment") / "bin"
         uv("venv", "--python", sys.executable, scripts.parent)
-        uv("pip", "install", "--python", scripts / "python", "--constraints", versions, "--overrides", overrides,
+        uv("pip", "install", "--python", scripts / "python", "--constraints", versions,
            *(wheels.get(package, package) for package in packages))  # fmt: skip
         return os.environ | {"PATH": f"{scripts}:/usr/bin:/bin", "HOME": str(directory)}
 

@@ -33,7 +33,7 @@ SYSTEMS: Final = {
 Intel Macs are left out, because `cryptography` has no wheel for them: see coord/docs/installation.md.
 """
 
-PURE_PYTHON: Final = {"coord", "coord-client", "pure-sasl"}
+PURE_PYTHON: Final = {"coord", "pure-sasl"}
 """Packages without a wheel that are built without a compiler."""
 
 Package = dict[str, Any]

@@ -4,10 +4,12 @@ import shutil
 import subprocess
 import sys
 import zipfile
+from importlib.metadata import PathDistribution
 from pathlib import Path
 
 import pytest
 
+from coord.cli.common.exit_codes import ExitCode
 from coord.version import __version__
 from coord_client.sync import connect
 from tests.docs.reader import blocks, copy_sources, examples_in, uv
@@ -23,23 +25,36 @@ EXAMPLE_HOST = "https://git.example.com"
 @pytest.fixture(scope="module")
 def dist(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The packages of a release, whose checkout is deleted. uv builds the wheels from the sdists, which tests both."""
-    ((_, steps),) = blocks("coord/docs/contributing/releasing.md", "Build")
-    pin_client = steps.splitlines()[0]
     directory = tmp_path_factory.mktemp("dist")
     checkout = copy_sources(directory / "checkout")
-    subprocess.run(pin_client, shell=True, cwd=checkout, check=True)
     uv("build", "--all-packages", "--out-dir", directory, checkout)
     shutil.rmtree(checkout)
     assert len(list(directory.glob("*.tar.gz"))) == 2
     return directory
 
 
-@pytest.mark.e2e
-def test_installed_wheels_serve_and_create_certificates(dist: Path, tmp_path: Path) -> None:
-    address, scripts, versions = f"{new_network()}.1:2181", tmp_path / "venv" / "bin", tmp_path / "versions"
+def install(directory: Path, *wheels: Path) -> Path:
+    """Install the wheels in a new virtual environment, and return the directory of its scripts."""
+    scripts, versions = directory / "venv" / "bin", directory / "versions"
     uv("export", "--frozen", "--no-hashes", "--no-emit-workspace", "--output-file", versions)
     uv("venv", "--python", sys.executable, scripts.parent)
-    uv("pip", "install", "--python", scripts / "python", "--constraints", versions, *dist.glob("*.whl"))
+    # With uv's usual hard links, a test that changes a file would change it in uv's cache.
+    uv("pip", "install", "--python", scripts / "python", "--link-mode=copy", "--constraints", versions, *wheels)
+    return scripts
+
+
+def run(scripts: Path, program: str, *arguments: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run([scripts / program, *arguments], cwd=scripts, capture_output=True, text=True, check=False)
+
+
+def files_in(wheel: Path) -> set[str]:
+    with zipfile.ZipFile(wheel) as archive:
+        return set(archive.namelist())
+
+
+@pytest.mark.e2e
+def test_wheel_alone_serves_and_creates_certificates(dist: Path, tmp_path: Path) -> None:
+    address, scripts = f"{new_network()}.1:2181", install(tmp_path, *dist.glob("coord-*.whl"))
 
     with started([str(scripts / "coord"), "serve"], {"COORD_CLIENT": address}, tmp_path / "log") as server:
         server.until_logged("became leader")
@@ -48,6 +63,44 @@ def test_installed_wheels_serve_and_create_certificates(dist: Path, tmp_path: Pa
         server.stop()
 
     subprocess.run([scripts / "coord", "init", "localhost"], cwd=tmp_path, check=True)
+
+
+@pytest.mark.e2e
+@pytest.mark.slow
+@pytest.mark.timeout(400)
+def test_wheel_alone_runs_the_demo(dist: Path, tmp_path: Path) -> None:
+    done = run(install(tmp_path, *dist.glob("coord-*.whl")), "coord", "demo")
+
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_client_works_after_coord_is_removed(dist: Path, tmp_path: Path) -> None:
+    scripts = install(tmp_path, *dist.glob("*.whl"))
+
+    uv("pip", "uninstall", "--python", scripts / "python", "coord")
+
+    done = run(scripts, "python", "-c", "import coord_client.sync")
+    assert (done.returncode, done.stderr) == (0, "")
+
+
+def test_client_with_other_code_is_refused_until_it_is_removed(dist: Path, tmp_path: Path) -> None:
+    scripts = install(tmp_path, *dist.glob("*.whl"))
+    (module,) = scripts.parent.glob("lib/*/site-packages/coord_client/_session/session.py")
+    module.write_bytes(module.read_bytes().replace(b"\n", b"\r\n"))
+    assert run(scripts, "coord", "--version").returncode == 0
+
+    module.write_bytes(module.read_bytes() + b"CHANGED = True")
+
+    refused = run(scripts, "coord", "--version")
+    (message,) = refused.stderr.splitlines()
+    assert refused.returncode == ExitCode.USAGE
+    assert str(module.parents[1]) in message
+    for statement in "import coord.admin", "from coord import embedded":
+        assert "WrongClient" in run(scripts, "python", "-c", statement).stderr
+
+    uv("pip", "uninstall", "--python", scripts / "python", "coord-client")
+
+    assert run(scripts, "coord", "get", "--help").returncode == 0
 
 
 @pytest.fixture
@@ -100,19 +153,6 @@ def test_application_installs_the_fixtures_from_a_commit(installer: str, project
 
 
 @pytest.mark.slow
-@pytest.mark.needs("git")
-@pytest.mark.timeout(400)
-def test_pip_refuses_both_packages_in_one_command(project: Path, git_host: str) -> None:
-    """If a later pip accepts them, the installation page can be simpler."""
-    uv("venv", "--seed", "--python", sys.executable, project / ".venv")
-    command = [".venv/bin/pip", "install", "-r", "requirements.txt", f"coord @ git+{git_host}/coord.git@main"]
-
-    done = subprocess.run(command, cwd=project, capture_output=True, text=True, check=False)
-
-    assert "ResolutionImpossible" in done.stderr
-
-
-@pytest.mark.slow
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize("command", ["pip install .", "pip install -e .", "uv pip install ."])
 def test_checkout_installs_its_own_client(command: str, tmp_path: Path) -> None:
@@ -134,20 +174,22 @@ def test_checkout_installs_its_own_client(command: str, tmp_path: Path) -> None:
     subprocess.run(["env", "-u", "UV_PYTHON", "sh", "-ec", script], cwd=tmp_path, check=True)
 
 
-def test_server_requires_a_client_that_pypi_cannot_hold(dist: Path) -> None:
-    """PyPI refuses local versions (PEP 440), and `==` with a local version matches no other."""
+def test_coord_requires_no_client_from_an_index(dist: Path) -> None:
     (wheel,) = dist.glob("coord-*.whl")
-    with zipfile.ZipFile(wheel) as archive:
-        metadata = archive.read(f"coord-{__version__}.dist-info/METADATA").decode()
+    metadata = PathDistribution(zipfile.Path(wheel, f"coord-{__version__}.dist-info/"))
 
-    assert f"Requires-Dist: coord-client=={__version__}+source\n" in metadata
+    assert metadata.requires
+    assert [each for each in metadata.requires if each.startswith("coord")] == []
+
+
+def test_no_file_belongs_to_both_packages(dist: Path) -> None:
+    first, second = map(files_in, dist.glob("*.whl"))
+
+    assert first & second == set()
 
 
 def test_site_is_not_part_of_a_wheel(dist: Path) -> None:
-    names = []
-    for wheel in dist.glob("*.whl"):
-        with zipfile.ZipFile(wheel) as archive:
-            names += archive.namelist()
+    names = [name for wheel in dist.glob("*.whl") for name in files_in(wheel)]
 
     assert "coord/version.py" in names
     assert [name for name in names if "docs" in Path(name).parts] == []
