@@ -38,8 +38,7 @@ def install(directory: Path, *wheels: Path) -> Path:
     scripts, versions = directory / "venv" / "bin", directory / "versions"
     uv("export", "--frozen", "--no-hashes", "--no-emit-workspace", "--output-file", versions)
     uv("venv", "--python", sys.executable, scripts.parent)
-    # With uv's usual hard links, a test that changes a file would change it in uv's cache.
-    uv("pip", "install", "--python", scripts / "python", "--link-mode=copy", "--constraints", versions, *wheels)
+    uv("pip", "install", "--python", scripts / "python", "--constraints", versions, *wheels)
     return scripts
 
 
@@ -86,10 +85,12 @@ def test_client_works_after_coord_is_removed(dist: Path, tmp_path: Path) -> None
 def test_client_with_other_code_is_refused_until_it_is_removed(dist: Path, tmp_path: Path) -> None:
     scripts = install(tmp_path, *dist.glob("*.whl"))
     (module,) = scripts.parent.glob("lib/*/site-packages/coord_client/_session/session.py")
-    module.write_bytes(module.read_bytes().replace(b"\n", b"\r\n"))
+    source = module.read_bytes()
+    module.unlink()  # it is a hard link into uv's cache
+    module.write_bytes(source.replace(b"\n", b"\r\n"))
     assert run(scripts, "coord", "--version").returncode == 0
 
-    module.write_bytes(module.read_bytes() + b"CHANGED = True")
+    module.write_bytes(source + b"CHANGED = True")
 
     refused = run(scripts, "coord", "--version")
     (message,) = refused.stderr.splitlines()
@@ -100,7 +101,7 @@ def test_client_with_other_code_is_refused_until_it_is_removed(dist: Path, tmp_p
 
     uv("pip", "uninstall", "--python", scripts / "python", "coord-client")
 
-    assert run(scripts, "coord", "get", "--help").returncode == 0
+    assert run(scripts, "coord", "--version").returncode == 0
 
 
 @pytest.fixture
