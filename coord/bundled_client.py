@@ -5,12 +5,14 @@ wheel has a copy in the directory `coord_bundled` instead, which `coord.pth` add
 So each file belongs to one distribution, and an installed `coord-client` takes precedence.
 """
 
+import os
 from functools import cache
 from importlib.util import find_spec
-from pathlib import Path
 from typing import Final
 
-BUNDLE: Final = Path(__file__).parents[1] / "coord_bundled"
+# Not pathlib, which would slow down the start of each command.
+SITE: Final = os.path.dirname(os.path.dirname(__file__))
+BUNDLE: Final = os.path.join(SITE, "coord_bundled")
 """Does not exist in a checkout or an editable installation."""
 
 
@@ -25,16 +27,16 @@ def check_client() -> None:
     coord uses the client's private modules, and all commits between two releases have the same version number. So only
     the source shows whether a client fits.
     """
-    if not BUNDLE.is_dir():
+    if not os.path.isdir(BUNDLE):
         return
     for package in "coord_client", "coord_protocol":
         spec = find_spec(package)
         if spec is None or spec.origin is None:
             raise WrongClient(
-                f"{package} is not on sys.path, because Python has not read {BUNDLE.with_name('coord.pth')}; "
+                f"{package} is not on sys.path, because Python has not read coord.pth in {SITE}; "
                 "install coord-client from the same commit as coord"
             )
-        found, bundled = Path(spec.origin).parent, BUNDLE / package
+        found, bundled = os.path.dirname(spec.origin), os.path.join(BUNDLE, package)
         if found != bundled and not _has_same_modules(found, bundled):
             raise WrongClient(
                 f"the client library in {found} is not the one that this coord was built with; "
@@ -43,12 +45,15 @@ def check_client() -> None:
             )
 
 
-def _has_same_modules(found: Path, bundled: Path) -> bool:
+def _has_same_modules(found: str, bundled: str) -> bool:
+    files = (os.path.join(folder, name) for folder, _, names in os.walk(bundled) for name in names)
     try:
-        return all(_source(found / module.relative_to(bundled)) == _source(module) for module in bundled.rglob("*.py"))
+        return all(_same_text(file, found + file.removeprefix(bundled)) for file in files if file.endswith(".py"))
     except FileNotFoundError:
         return False
 
 
-def _source(module: Path) -> bytes:
-    return module.read_bytes().replace(b"\r\n", b"\n")  # git converts the line ends on Windows
+def _same_text(first_path: str, second_path: str) -> bool:
+    with open(first_path, "rb", buffering=0) as first_file, open(second_path, "rb", buffering=0) as second_file:
+        first, second = first_file.read(), second_file.read()
+    return first == second or first.splitlines() == second.splitlines()  # git converts the line ends on Windows
