@@ -15,10 +15,10 @@ from coord.admin.jobs.running import request_run, stop_run
 from coord.admin.jobs.runs import read_runs
 from coord.cli.common.cluster import ClusterOptions
 from coord.cli.common.exit_codes import ExitCode, Failure
-from coord.cli.locks.cron_scheduler import Scheduler
-from coord.cli.locks.crontab import parse_crontab
-from coord.cli.locks.guarded_command import CommandEnded
-from coord.cli.locks.job_runs import supervise_run
+from coord.cli.guard.guarded_command import CommandEnded
+from coord.cli.jobs.cron.crontab import parse_crontab
+from coord.cli.jobs.cron.scheduler import Scheduler
+from coord.cli.jobs.runs import supervise_run
 from coord.cli.locks.run_options import LockOptions
 from coord_client import READ_ACL_UNSAFE, BadArguments, Client, LockLost, NodeExists, NoNode, Run, WaitTimeout
 from coord_client.recipes.once import STOPPED, Cron, announce

@@ -68,7 +68,7 @@ async def write_crontab(client: Client, size: int) -> None:
 
 async def relay_output(client: Client, size: int) -> None:
     """Do the work of a run's guard, whose CPU time is not part of that of `coord cron`. A line has 80 bytes."""
-    from coord.cli.locks.run_output import Relay
+    from coord.cli.guard.run_output import Relay
 
     with measured():
         relay = Relay(b"/jobs/backup: ", 1)

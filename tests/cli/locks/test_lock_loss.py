@@ -160,7 +160,7 @@ def test_lock_survives_election_of_servers(coord_cluster: Cluster, tmp_path: Pat
 
 LOSS_DURING_STOP = """
 import functools, os, sys, time, trio
-from coord.cli.locks.guarded_command import GuardedCommand
+from coord.cli.guard.guarded_command import GuardedCommand
 
 margin, left_at_loss = map(float, sys.argv[1:3])
 scope = trio.CancelScope()

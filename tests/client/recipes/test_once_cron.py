@@ -348,6 +348,6 @@ async def test_only_an_unexplained_skip_is_logged(hours: Any, warnings: int, cap
 
 @pytest.mark.ci
 def test_programs_without_a_schedule_import_no_calendar() -> None:
-    program = "import sys, coord.cli.locks.once, coord_client.sync; assert not {'cronsim', 'zoneinfo'} & {*sys.modules}"
+    program = "import sys, coord.cli.jobs.once, coord_client.sync; assert not {'cronsim', 'zoneinfo'} & {*sys.modules}"
 
     subprocess.run([sys.executable, "-c", program], check=True)

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.cli.locks.crontab import parse_crontab
+from coord.cli.jobs.cron.crontab import parse_crontab
 
 
 @pytest.fixture(autouse=True)

@@ -1,6 +1,6 @@
 """The guard process between `coord lock` and its command. It stops the command even if `coord lock` hangs or dies.
 
-    coord lock ──socket── guard ──parent of── the work: the command and its descendants (`coord.cli.locks.work`)
+    coord lock ──socket── guard ──parent of── the work: the command and its descendants (`coord.cli.guard.processes`)
 
 The guard has its own copy of the deadline until which the work may run, so it stops the work in time even if
 `coord lock` is frozen (SIGSTOP, swapped out). If `coord lock` dies (kill -9), the socket closes, and the guard stops
@@ -14,7 +14,7 @@ server looks exactly like a forgotten tunnel. The exception is an orphaned sleep
 
 The daemons of a command that is restarted are stopped when it exits, because each start would add another copy.
 
-`coord.cli.locks.job_control` describes how the command's group gets the terminal.
+`coord.cli.guard.terminal` describes how the command's group gets the terminal.
 
 Each message on the socket is one line. Times are values of `time.monotonic()`, which all processes of a machine share.
 
@@ -36,8 +36,8 @@ from threading import Thread
 from typing import Any, Final, NoReturn
 
 from coord.cli.common.exit_codes import ExitCode
-from coord.cli.locks.job_control import SUSPENDING_SIGNALS, JobControl, signal_group
-from coord.cli.locks.work import ENDING_SIGNALS, Work, describe_processes, is_sleep
+from coord.cli.guard.processes import ENDING_SIGNALS, Work, describe_processes, is_sleep
+from coord.cli.guard.terminal import SUSPENDING_SIGNALS, JobControl, signal_group
 from coord.platform.environment import read_caller_environment
 from coord.platform.process import adopt_orphans, die_with_parent
 

@@ -1,4 +1,4 @@
-"""Run a command only while a lock is held: the client side of the guard in `coord.cli.locks.command_guard`.
+"""Run a command only while a lock is held: the client side of the guard in `coord.cli.guard.command_guard`.
 
 The guard is forked, so it must be created before an event loop runs:
 
@@ -23,10 +23,10 @@ from typing import Final
 import trio
 
 from coord.cli.common.exit_codes import ExitCode, Failure
-from coord.cli.locks.command_guard import RECEIVE_BYTES, SLACK, CommandGuard
-from coord.cli.locks.guard_source import GuardRequest
-from coord.cli.locks.job_control import SUSPENDING_SIGNALS
-from coord.cli.locks.work import Work, has_processes
+from coord.cli.guard.command_guard import RECEIVE_BYTES, SLACK, CommandGuard
+from coord.cli.guard.guard_source import GuardRequest
+from coord.cli.guard.processes import Work, has_processes
+from coord.cli.guard.terminal import SUSPENDING_SIGNALS
 from coord_client._grants.grant import CLEANUP_AFTER_LOSS
 
 RENEWAL_SHARE: Final = 0.05  # fraction of the time until SIGTERM between two updates of the guard's deadline
@@ -105,7 +105,7 @@ class GuardedCommand:
 
     @classmethod
     async def greet_guard(cls, link: socket.socket, request: GuardRequest) -> GuardedCommand:
-        """Tell a guard of `coord.cli.locks.guard_source` its command. Raises `GuardDied`."""
+        """Tell a guard of `coord.cli.guard.guard_source` its command. Raises `GuardDied`."""
         guarded = cls(link, 0, shares_terminal=False)
         await guarded._send_all(f"{json.dumps(request)}\n".encode())
         (pid,) = await guarded._receive()

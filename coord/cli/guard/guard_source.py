@@ -6,7 +6,7 @@ An idle job therefore has no process, and a run starts no Python. The source is 
 process forks faster. It has a Unix session of its own, so the commands have no terminal, as under cron.
 
 The source sends one byte when it is ready. For each run, it then receives a socket, and forks a guard. That guard reads
-a `GuardRequest` from the socket, answers with its process id, and continues as in `coord.cli.locks.command_guard`.
+a `GuardRequest` from the socket, answers with its process id, and continues as in `coord.cli.guard.command_guard`.
 After `coord cron` has shut down its side, the guard reports on the output: first `drained`, and then `lost LINES`.
 """
 
@@ -18,9 +18,9 @@ import sys
 from contextlib import suppress
 from typing import Final, NamedTuple, NoReturn
 
-from coord.cli.locks.command_guard import CommandGuard
-from coord.cli.locks.run_output import Relay
-from coord.cli.locks.work import ENDING_SIGNALS
+from coord.cli.guard.command_guard import CommandGuard
+from coord.cli.guard.processes import ENDING_SIGNALS
+from coord.cli.guard.run_output import Relay
 
 STALL_TIMEOUT: Final = 30.0  # seconds for which the lines of an ended run wait for a stalled reader; guards pile up
 STDOUT_PATIENCE: Final = 3.0  # seconds for which a stalled stdout holds back the run's outcome, which goes to stderr

@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Final
 
 from coord.cli.common.exit_codes import ExitCode, Failure
-from coord.cli.locks.crontab import Crontab, parse_crontab
+from coord.cli.jobs.cron.crontab import Crontab, parse_crontab
 from coord_protocol.printable import printable
 from coord_protocol.text_files import NotUtf8, read_text
 

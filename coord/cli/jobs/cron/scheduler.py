@@ -15,8 +15,8 @@ from typing import Final
 import trio
 
 from coord.cli.common.exit_codes import ExitCode, Failure
-from coord.cli.locks.crontab import Job
-from coord.cli.locks.job_runs import extend_max_hold
+from coord.cli.jobs.cron.crontab import Job
+from coord.cli.jobs.runs import extend_max_hold
 from coord.cli.locks.run_options import LockOptions
 from coord_client import Client, Run
 from coord_client._runtime.concurrency import for_each

@@ -12,11 +12,11 @@ import trio
 from coord.cli.common.exit_codes import Failure, errors_as_exit_codes
 from coord.cli.common.parameters import Duration, RunsProgram
 from coord.cli.common.znode_paths import path_argument
-from coord.cli.locks.job_runs import extend_max_hold, printing_job_warnings, supervise_run
+from coord.cli.guard.runnable import require_runnable
+from coord.cli.jobs.runs import extend_max_hold, printing_job_warnings, supervise_run
+from coord.cli.jobs.scheduled_call import ScheduledCall, read_claim
 from coord.cli.locks.lock import run_with_lock
 from coord.cli.locks.run_options import LockOptions, command_argument, lock_options
-from coord.cli.locks.runnable import require_runnable
-from coord.cli.locks.scheduled_call import ScheduledCall, read_claim
 from coord.server.configuration.durations import parse_duration
 from coord_client import Client, Run
 from coord_client.recipes.once import MAX_INTERVAL, MIN_INTERVAL, MIN_MAX_LATE, Cron, PeriodicJob, announce, repeat_now

@@ -17,12 +17,13 @@ import trio
 import coord
 from coord.cli.common.cluster import ClusterOptions
 from coord.cli.common.exit_codes import ExitCode, Failure
-from coord.cli.locks import cron, cron_scheduler
-from coord.cli.locks.background_guards import BackgroundGuards
-from coord.cli.locks.cron_scheduler import Scheduler
-from coord.cli.locks.crontab_file import CrontabFile
-from coord.cli.locks.guard_source import GuardRequest
-from coord.cli.locks.guarded_command import CommandEnded
+from coord.cli.guard.background_guards import BackgroundGuards
+from coord.cli.guard.guard_source import GuardRequest
+from coord.cli.guard.guarded_command import CommandEnded
+from coord.cli.jobs.cron import command as cron
+from coord.cli.jobs.cron import scheduler as cron_scheduler
+from coord.cli.jobs.cron.crontab_file import CrontabFile
+from coord.cli.jobs.cron.scheduler import Scheduler
 from coord.cli.locks.run_options import LockOptions
 from coord_client import ACL, Client
 from coord_client._runtime.misuse import record_use

@@ -11,9 +11,9 @@ import trio
 
 import coord
 from coord.cli.common.cluster import ClusterOptions
-from coord.cli.locks import cron_scheduler
-from coord.cli.locks.cron_scheduler import ERROR_DELAY, Scheduler
-from coord.cli.locks.crontab import Job, parse_crontab
+from coord.cli.jobs.cron import scheduler as cron_scheduler
+from coord.cli.jobs.cron.crontab import Job, parse_crontab
+from coord.cli.jobs.cron.scheduler import ERROR_DELAY, Scheduler
 from coord.cli.locks.run_options import LockOptions
 from coord_client import Client, ClientClosed, Run
 from tests.client.inline_server import InlineServer

@@ -1,4 +1,4 @@
-"""Guards for commands that may overlap and need no terminal: the client side of `coord.cli.locks.guard_source`."""
+"""Guards for commands that may overlap and need no terminal: the client side of `coord.cli.guard.guard_source`."""
 
 import signal
 import socket
@@ -11,11 +11,11 @@ from typing import Final
 import trio
 
 from coord.cli.common.exit_codes import ExitCode, Failure
-from coord.cli.locks.guard_source import GuardRequest
-from coord.cli.locks.guarded_command import GuardedCommand
+from coord.cli.guard.guard_source import GuardRequest
+from coord.cli.guard.guarded_command import GuardedCommand
 from coord.platform.environment import read_caller_environment
 
-_PROGRAM: Final = "import sys; sys.path[:] = sys.argv[1:]; from coord.cli.locks.guard_source import serve; serve()"
+_PROGRAM: Final = "import sys; sys.path[:] = sys.argv[1:]; from coord.cli.guard.guard_source import serve; serve()"
 
 
 class BackgroundGuards:

@@ -17,15 +17,15 @@ import trio
 from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
 from coord.cli.common.parameters import Duration
 from coord.cli.common.signals import on_signals
-from coord.cli.locks.background_guards import BackgroundGuards
-from coord.cli.locks.cron_runs import CronRuns
-from coord.cli.locks.cron_scheduler import Scheduler
-from coord.cli.locks.crontab import Crontab
-from coord.cli.locks.crontab_file import CrontabFile
-from coord.cli.locks.job_runs import printing_job_warnings
-from coord.cli.locks.queued_stderr import queuing_stderr
+from coord.cli.guard.background_guards import BackgroundGuards
+from coord.cli.guard.processes import ENDING_SIGNALS
+from coord.cli.jobs.cron.crontab import Crontab
+from coord.cli.jobs.cron.crontab_file import CrontabFile
+from coord.cli.jobs.cron.queued_stderr import queuing_stderr
+from coord.cli.jobs.cron.runs import CronRuns
+from coord.cli.jobs.cron.scheduler import Scheduler
+from coord.cli.jobs.runs import printing_job_warnings
 from coord.cli.locks.run_options import LockOptions, lock_options
-from coord.cli.locks.work import ENDING_SIGNALS
 from coord.platform.descriptors import raise_limit_of_files
 from coord_client import Client
 from coord_client._grants.grant import DEFAULT_GRACE_PERIOD

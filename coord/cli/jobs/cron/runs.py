@@ -8,12 +8,12 @@ import trio
 
 from coord.cli.common.exit_codes import Failure
 from coord.cli.common.znode_paths import path_variable
-from coord.cli.locks.background_guards import BackgroundGuards
-from coord.cli.locks.cron_scheduler import Log
-from coord.cli.locks.crontab import Job
-from coord.cli.locks.guard_source import GuardRequest
-from coord.cli.locks.guarded_command import CommandEnded, GuardedCommand, Stop
-from coord.cli.locks.job_runs import supervise_run
+from coord.cli.guard.background_guards import BackgroundGuards
+from coord.cli.guard.guard_source import GuardRequest
+from coord.cli.guard.guarded_command import CommandEnded, GuardedCommand, Stop
+from coord.cli.jobs.cron.crontab import Job
+from coord.cli.jobs.cron.scheduler import Log
+from coord.cli.jobs.runs import supervise_run
 from coord.cli.locks.run_options import LockOptions
 from coord_client import Client, Run
 from coord_protocol.exception_groups import first_leaf

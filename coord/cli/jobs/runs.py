@@ -10,7 +10,7 @@ import click
 import trio
 
 from coord.cli.common.exit_codes import ExitCode, Failure
-from coord.cli.locks.guarded_command import CommandEnded
+from coord.cli.guard.guarded_command import CommandEnded
 from coord.cli.locks.lock import RunCommand
 from coord.cli.locks.run_options import LockOptions
 from coord_client import Client, Held, Run

@@ -15,7 +15,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from coord.cli.locks.job_control import signal_group
+from coord.cli.guard.terminal import signal_group
 from coord.platform.process import children_of, read_group_names, read_name, signal_all, with_descendants
 from coord_protocol.printable import printable
 

@@ -15,10 +15,10 @@ from pathlib import Path
 import pytest
 import trio
 
-from coord.cli.locks import guard_source
-from coord.cli.locks.background_guards import BackgroundGuards
-from coord.cli.locks.guard_source import GuardRequest
-from coord.cli.locks.run_output import MAX_LINE_BYTES, READ_BYTES, Relay
+from coord.cli.guard import guard_source
+from coord.cli.guard.background_guards import BackgroundGuards
+from coord.cli.guard.guard_source import GuardRequest
+from coord.cli.guard.run_output import MAX_LINE_BYTES, READ_BYTES, Relay
 from tests.waiting import WAIT_TIMEOUT, wait_until
 
 StartRelay = Callable[[int], tuple[Relay, int]]

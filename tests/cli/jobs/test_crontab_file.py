@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from coord.cli.common.exit_codes import Failure
-from coord.cli.locks.crontab_file import CrontabFile
+from coord.cli.jobs.cron.crontab_file import CrontabFile
 
 JOB = "# coord: /job\n@daily echo {}\n"
 

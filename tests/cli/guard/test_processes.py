@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.cli.locks.work import ENDING_SIGNALS, Work
+from coord.cli.guard.processes import ENDING_SIGNALS, Work
 from coord_client.sync import Client, connect
 from tests.cli.commands import TEST_TIMEOUT, Shell, numbers_in
 from tests.client.relay import Relay, relaying

@@ -17,8 +17,8 @@ import click
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.parameters import Duration
 from coord.cli.common.znode_paths import path_argument, path_variable
-from coord.cli.locks.crontab_commands import find_mistake, is_command, split_input
-from coord.cli.locks.crontab_traps import find_trap
+from coord.cli.jobs.cron.crontab_commands import find_mistake, is_command, split_input
+from coord.cli.jobs.cron.crontab_traps import find_trap
 from coord.platform.time_zones import find_zone_name, is_utc, read_machine_zone
 from coord_client.recipes.once import MAX_INTERVAL, MIN_INTERVAL, MIN_MAX_LATE, Cron
 from coord_protocol.paths import explain_limits

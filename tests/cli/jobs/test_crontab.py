@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from coord.cli.common.exit_codes import Failure
-from coord.cli.locks.crontab import MAX_LINES, Job, Timing, parse_crontab
-from coord.cli.locks.crontab_file import MAX_FILE_BYTES, CrontabFile
+from coord.cli.jobs.cron.crontab import MAX_LINES, Job, Timing, parse_crontab
+from coord.cli.jobs.cron.crontab_file import MAX_FILE_BYTES, CrontabFile
 from coord.platform import time_zones
 from tests.cli.commands import Ended, Shell
 

@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Mapping
 from typing import Final
 
-from coord.cli.locks.crontab_commands import split_input
+from coord.cli.jobs.cron.crontab_commands import split_input
 
 _QUOTED: Final = re.compile(r"""\\.|'[^']*'|"(?:\\.|[^"\\])*"|`[^`]*`|\$\(+[^()]*\)+|(?P<comment>(?<!\S)#.*)""")
 _BACKGROUND: Final = r"(?<![&|<>;])&(?![&>])"
