@@ -24,6 +24,10 @@ def test_swallows():
 def test_goes_on():
     test_swallows()
     time.sleep(60)
+
+@pytest.mark.timeout(2)
+def test_teardown_swallows(request):
+    request.addfinalizer(test_swallows)
 """
 
 
@@ -37,4 +41,4 @@ def test_swallowed_timeout_fails_the_test(pytester, monkeypatch):
 
     result = pytester.runpytest_subprocess("-p", "pytest_timeout", "-p", "tests.timeouts", "--timeout=60", timeout=50)
 
-    result.assert_outcomes(passed=1, failed=2)
+    result.assert_outcomes(passed=2, failed=2, errors=1)

@@ -6,6 +6,7 @@ can swallow it. The test would then pass, or hang for ever.
 
 import signal
 from collections.abc import Generator
+from math import inf
 from time import monotonic
 from typing import Final
 
@@ -28,7 +29,13 @@ def pytest_timeout_set_timer(item: pytest.Item, settings: pytest_timeout.Setting
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None, object, object]:
+    deadline = item.stash.get(DEADLINE, inf)
+    item.stash[DEADLINE] = inf  # a test that fails needs no second error from its teardown
     result = yield
-    if monotonic() >= item.stash.get(DEADLINE, float("inf")) and not pytest_timeout.is_debugging():
+    if monotonic() >= deadline and not pytest_timeout.is_debugging():
         pytest.fail("the test has reached its timeout, and something has swallowed that error", pytrace=False)
+    item.stash[DEADLINE] = deadline
     return result
+
+
+pytest_runtest_teardown = pytest_runtest_call
