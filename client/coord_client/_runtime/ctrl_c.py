@@ -9,15 +9,16 @@ That costs nothing at run time. Plain functions are not: a loop around `check` m
 A module that loads after the first `connect`, as with lazy imports, is protected as soon as it has run.
 """
 
+import importlib.util
 import inspect
 import signal
 import sys
 import threading
-from collections.abc import Awaitable, Callable, Iterator, Sequence
-from copy import copy
+from collections.abc import Awaitable, Callable, Iterator
 from functools import cache
 from importlib.machinery import ModuleSpec
 from types import CodeType, FunctionType, ModuleType, SimpleNamespace
+from typing import Any, NamedTuple, cast
 
 from coord_client._runtime.event_loop import running_trio
 
@@ -61,23 +62,35 @@ def _protect_module(trio: ModuleType, module: ModuleType) -> None:
 
 
 class _LateModules:
-    """An import hook that lets the other finders load the client's modules, and then protects them."""
+    """An import hook that lets the other finders find the client's modules, and protects them after they have run."""
 
     def __init__(self, trio: ModuleType) -> None:
         self._trio = trio
+        self._searching: set[str] = set()
 
-    def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
-        finders = sys.meta_path[sys.meta_path.index(self) + 1 :] if _is_own(name) else []
-        spec = next(filter(None, (finder.find_spec(name, path, target) for finder in finders)), None)
-        if spec is not None and (loader := spec.loader) is not None:
-
-            def exec_module(module: ModuleType) -> None:
-                loader.exec_module(module)
-                _protect_module(self._trio, module)
-
-            spec.loader = copy(loader)  # one loader may serve many modules, as that of a zip file does
-            setattr(spec.loader, "exec_module", exec_module)  # noqa: B010  (type checkers refuse the assignment)
+    def find_spec(self, name: str, *_: object) -> ModuleSpec | None:
+        if not _is_own(name) or name in self._searching:
+            return None
+        self._searching.add(name)
+        try:
+            spec = importlib.util.find_spec(name)
+        finally:
+            self._searching.discard(name)
+        if spec is not None and spec.loader is not None:
+            spec.loader = cast("Any", _ProtectingLoader(spec.loader, self._trio))
         return spec
+
+
+class _ProtectingLoader(NamedTuple):
+    loader: Any
+    trio: ModuleType
+
+    def exec_module(self, module: ModuleType) -> None:
+        self.loader.exec_module(module)
+        _protect_module(self.trio, module)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.loader, name)
 
 
 def _is_own(module_name: str) -> bool:

@@ -149,8 +149,27 @@ def test_second_ctrl_c_ends_the_wait_of_the_close_and_leaves_a_busy_lock_to_expi
     assert server.children("/lock")
 
 
-def test_module_that_loads_after_the_first_connect_is_protected(tmp_path, monkeypatch) -> None:
+class Tracer:
+    """An import hook as monitoring agents install it: it asks all other finders, and wraps their loader."""
+
+    def __init__(self, loader=None):
+        self._loader = loader
+
+    def find_spec(self, name, path, target=None):
+        specs = (finder.find_spec(name, path, target) for finder in sys.meta_path if finder is not self)
+        if spec := next(filter(None, specs), None):
+            spec.loader = Tracer(spec.loader)
+        return spec
+
+    def __getattr__(self, name):
+        return getattr(self._loader, name)
+
+
+@pytest.mark.parametrize("tracer_at", [None, 0, 1])
+def test_module_that_loads_after_the_first_connect_is_protected(tracer_at, tmp_path, monkeypatch) -> None:
     async def program(client: Client) -> None:
+        if tracer_at is not None:
+            monkeypatch.setattr(sys, "meta_path", [*sys.meta_path[:tracer_at], Tracer(), *sys.meta_path[tracer_at:]])
         module = importlib.import_module("coord_client.late")
         del sys.modules["coord_client.late"], coord_client.late
         is_protected.append(await module.ask())
