@@ -14,6 +14,7 @@ _WITHOUT_SUCCESSOR: Final = frozenset(
 """Operations after which the next instruction does not run."""
 
 _END_OF_HANDLING: Final = "POP_EXCEPT"
+_END_OF_EXCEPT_STAR: Final = "INTRINSIC_PREP_RERAISE_STAR"
 _ENDS: Final = frozenset({_END_OF_HANDLING, "RAISE_VARARGS", "RERAISE"})
 """Operations that can end a clause."""
 
@@ -84,7 +85,7 @@ class Clauses:
             return self._list_successors(position, error) + (self._list_loop_exits(position) if is_loop else [])
 
         instructions = [self._instructions[position] for position in _walk(start, list_successors)]
-        if any(instruction.argrepr == "INTRINSIC_PREP_RERAISE_STAR" for instruction in instructions):
+        if any(instruction.argrepr == _END_OF_EXCEPT_STAR for instruction in instructions):
             return {_END_OF_HANDLING}  # the normal end of an `except*` clause, although a `RERAISE` follows
         return {instruction.opname for instruction in instructions}
 
@@ -106,7 +107,9 @@ class Clauses:
         """If only an exception ends a loop, return the positions after the `except` clauses that may catch it."""
 
         def list_within_clause(position: int) -> list[int]:
-            return [] if self._instructions[position].opname == _END_OF_HANDLING else self._list_successors(position)
+            instruction = self._instructions[position]
+            is_last = instruction.opname == _END_OF_HANDLING or instruction.argrepr == _END_OF_EXCEPT_STAR
+            return [] if is_last else self._list_successors(position)
 
         loop = _walk(jump, self._list_successors)
         if any(self._instructions[position].opname in ("RERAISE", "RETURN_VALUE") for position in loop):

@@ -82,12 +82,14 @@ async def main():
     assert judge(template, "while True: await stop()") == "logged"
 
 
-def test_pause_of_an_endless_service_has_handled_its_error():
-    template = """
+@pytest.mark.parametrize("other_step", ["pass", "try: print()\n    except* KeyError: pass"])
+def test_pause_of_an_endless_service_has_handled_its_error(other_step):
+    template = f"""
 async def main():
  try:
   with suppress(KeyError):
    while True:
+    {other_step}
     try: raise OSError
     except OSError:
      LOOP
