@@ -22,8 +22,11 @@ from coord_client.sync import Held as SyncHeld
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[dict[str, object]]:
     async with connect(name="web") as client:
-        with sync.connect(name="web, threads") as sync_client:
+        sync_client = sync.connect(name="web, threads")
+        try:
             yield {"client": client, "sync_client": sync_client}
+        finally:  # the close waits for the requests that hold a lock, and those need the event loop to end
+            await asyncio.to_thread(sync_client.close)
 
 
 app = FastAPI(lifespan=lifespan)

@@ -20,6 +20,10 @@ ALLOWED = {
     "coord_client/recipes/holding/_statement.py: _getframe",
     "coord_client/recipes/holding/_statement.py: f_back",
     "coord_client/recipes/holding/_statement.py: f_code",
+    # `follow_generator` does the same for a thread, so that a close knows whether another thread runs that generator.
+    "coord_client/sync/_block.py: currentframe",
+    "coord_client/sync/_block.py: f_back",
+    "coord_client/sync/_block.py: f_code",
     # Only a function's instructions tell whether an interruption has hit its `finally` clause or its `except` clause.
     "coord_client/_shutdown/clauses.py: dis",
     "coord_client/_shutdown/clauses.py: f_code",

@@ -19,10 +19,12 @@ OVERDUE_AFTER: Final = 0.1
 
 
 class Leftovers:
-    """The work that a block has given up, but that still runs. Only the subclass for asyncio ever finds any."""
+    """The work that a block has given up, but that still runs: on asyncio, or in the abandoned thread of `run`."""
 
     existed_at_end = False
     """Whether the block had leftovers when it ended."""
+    is_overdue = False
+    """Whether the work has already outlasted a graceful shutdown, so that a close does not wait for it again."""
 
     def are_running(self) -> bool:
         return False

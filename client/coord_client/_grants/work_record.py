@@ -10,7 +10,7 @@ class WorkRecord:
     lock_path: str | None = None
     """Path of the lock's queue; None for an item."""
     znode: str = ""
-    """Path of the znode that keeps other holders out."""
+    """Path of the znode that keeps other holders out; "" once it is known to be deleted."""
     earlier_error: BaseException | None = None
     """Error of the `except` clause in which the grant was acquired. That is no error of its work."""
 

@@ -228,9 +228,6 @@ class ChangeStream(Stream[ChangeSet]):
     def close(self) -> None:
         """End the iteration, even if its reader is waiting. Leaving the watch's `with` block also does this."""
         self._session.require_own_loop()
-        self._end()
-
-    def _end(self) -> None:
         self._has_scope_ended = True
         self._reader.stop_watching()
 

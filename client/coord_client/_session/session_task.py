@@ -39,6 +39,7 @@ class SessionTask:
         self._observer = observer
         self._registration = WatchRegistration(session.watches)
         self._acl_fallback = AclFallback(session)
+        self._last_deletion: Request | None = None
 
     async def run(self) -> None:
         """Connect, serve and reconnect, until the session is closed or this task is cancelled.
@@ -191,7 +192,7 @@ class SessionTask:
             session.lifetime.acquired_zxid = transport.connection.last_zxid
         if request.done is not None:
             request.done.set()
-        elif request.opcode == OpCode.CLOSE_SESSION:
+        elif request.opcode == OpCode.CLOSE_SESSION or request is self._last_deletion:
             session.wake_close()
         elif request.opcode == OpCode.GET_EPHEMERALS:
             self._delete_other_ephemerals(transport, request)
@@ -212,7 +213,7 @@ class SessionTask:
         for deletion in deletions:
             transport.submit(deletion)
         if deletions:
-            deletions[-1].done = session.closing
+            self._last_deletion = deletions[-1]
         else:
             session.wake_close()
 

@@ -118,8 +118,9 @@ class ClientShutdown:
         return next(iter(grant.work.leftovers.describe()), None)
 
     def must_keep(self, grant: GrantState) -> bool:
-        """Return whether the close must not free a grant: it has an occupant, and its `max_hold` is not over."""
-        return grant.now() < grant.life.hold_ends_at and self.find_occupant(grant) is not None
+        """Return whether the close must not free a grant: it has a znode and an occupant, within `max_hold`."""
+        is_taken = grant.work.znode != "" and grant.now() < grant.life.hold_ends_at
+        return is_taken and self.find_occupant(grant) is not None
 
     def record_failure(self, error: BaseException | None, blocks: Sequence[GrantState]) -> None:
         """If `error` is a failure of work inside `blocks`, let a shutdown leave that error time to get out."""

@@ -6,15 +6,12 @@ waits for a while, and then leaves such a grant to expire with the session.
 
 import threading
 from collections.abc import Sequence
-from functools import partial
-from math import inf
 from typing import Final
 
 import anyio
 
 from coord_client._grants.grant import GrantState
-from coord_client._grants.leftovers import MAX_LINGER, QUIET_LINGER, compute_linger_deadline, poll
-from coord_client._grants.life_cycle import CLEANUP_AFTER_STOP
+from coord_client._grants.leftovers import MAX_LINGER, QUIET_LINGER, poll
 from coord_client._grants.messages import list_names
 from coord_client._runtime.logs import log
 from coord_client._shutdown.client_shutdown import ClientShutdown
@@ -43,14 +40,47 @@ async def end_work(shutdown: ClientShutdown) -> None:
 
 async def _end_grants(shutdown: ClientShutdown) -> None:
     grants = shutdown.grants
-    await _wait_for_lingering_grants(shutdown)  # their leftovers may still take further locks
+    give_up_at = anyio.current_time() + MAX_LINGER
+    # These come first, because their leftovers may still take further locks.
+    lingering = [grant for grant in grants.lingering if not grant.work.leftovers.is_overdue]
+    await poll(lambda: grants.lingering.isdisjoint(lingering) or shutdown.is_aborted, give_up_at)
 
-    busy = [grant for grant in grants.held if _may_be_in_use(shutdown, grant)]
-    if busy or grants.lingering:
+    if busy := [grant for grant in grants.held if _may_be_in_use(shutdown, grant)]:
         grants.is_draining = True
         grants.on_closed()
-        await _wait_for_blocks(shutdown, busy)
-        await _wait_for_lingering_grants(shutdown)
+        await _wait_for_work(shutdown, busy, give_up_at)
+
+
+async def _wait_for_work(shutdown: ClientShutdown, grants: Sequence[GrantState], give_up_at: float) -> None:
+    """Wait for the work under grants that have just ended.
+
+    All work gets its cleanup time. A step in a thread or in a shielded scope cannot be interrupted, so a grant in use
+    gets the time until `give_up_at`. A block around the closing code does not, because it may be waiting for the close.
+    """
+    # Once only daemon threads are left, the process is about to end, and they end with it.
+    # In a child that a daemon thread has forked, even the main thread is a daemon.
+    lasting = [threading.main_thread(), *(thread for thread in threading.enumerate() if not thread.daemon)]
+    is_process_ending = not any(thread.is_alive() for thread in lasting)
+    cleanup_deadlines = {grant: grant.compute_loss_cleanup_deadline() for grant in grants}
+
+    def needs_time(grant: GrantState) -> bool:
+        if grant.now() < cleanup_deadlines[grant]:
+            return _may_be_in_use(shutdown, grant)
+        if shutdown.is_aborted or is_process_ending or grant.now() >= give_up_at:
+            return False
+        if grant in shutdown.closing_blocks or grant.work.leftovers.is_overdue:
+            return False
+        return shutdown.must_keep(grant) or grant in shutdown.grants.lingering
+
+    if not await poll(lambda: not any(map(needs_time, grants)), anyio.current_time() + QUIET_LINGER):
+        if slow := [grant for grant in grants if grant.open_blocks and shutdown.must_keep(grant)]:
+            log.warning("closing the client waits for blocks that still run: %s", _list_occupants(shutdown, slow))
+        await poll(lambda: not any(map(needs_time, grants)))
+
+
+def _may_be_in_use(shutdown: ClientShutdown, grant: GrantState) -> bool:
+    is_orphaned = any(block.is_orphaned() for block in grant.open_blocks) and grant not in shutdown.closing_blocks
+    return is_orphaned or grant in shutdown.grants.lingering or shutdown.find_occupant(grant) is not None
 
 
 def list_znodes_to_keep(shutdown: ClientShutdown) -> list[str]:
@@ -59,51 +89,6 @@ def list_znodes_to_keep(shutdown: ClientShutdown) -> list[str]:
     if kept:
         log.warning(_LEFT_TO_EXPIRE, _list_occupants(shutdown, kept))
     return [grant.work.znode for grant in kept]
-
-
-async def _wait_for_lingering_grants(shutdown: ClientShutdown) -> None:
-    """Wait until the grants that are lingering now are freed, or have used up their time."""
-    lingering = shutdown.grants.lingering.copy()
-    deadline = anyio.current_time() + MAX_LINGER + 2 * CLEANUP_AFTER_STOP
-    await poll(lambda: lingering.isdisjoint(shutdown.grants.lingering) or shutdown.is_aborted, deadline)
-
-
-async def _wait_for_blocks(shutdown: ClientShutdown, grants: Sequence[GrantState]) -> None:
-    """Wait for the work under grants that have just ended.
-
-    All work gets its cleanup time. An occupied block gets `MAX_LINGER`, because nothing interrupts a thread's step or a
-    shielded scope. A block around the closing code does not, because it may be waiting for the close.
-    """
-    # Once only daemon threads are left, the process is about to end, and they end with it.
-    # In a child that a daemon thread has forked, even the main thread is a daemon.
-    lasting = [threading.main_thread(), *(thread for thread in threading.enumerate() if not thread.daemon)]
-    is_process_ending = not any(thread.is_alive() for thread in lasting)
-    warn_at = anyio.current_time() + QUIET_LINGER
-
-    deadlines = {grant: (grant.compute_loss_cleanup_deadline(), compute_linger_deadline(grant)) for grant in grants}
-
-    def needs_no_cleanup_time(grant: GrantState) -> bool:
-        return not _may_be_in_use(shutdown, grant)
-
-    def needs_no_more_time(grant: GrantState) -> bool:
-        if shutdown.is_aborted or is_process_ending or grant in shutdown.closing_blocks:
-            return True
-        return not grant.open_blocks or not shutdown.must_keep(grant)
-
-    async def wait_until(time: float) -> None:
-        for grant, (cleanup_deadline, deadline) in deadlines.items():
-            await poll(partial(needs_no_cleanup_time, grant), min(time, cleanup_deadline))
-            await poll(partial(needs_no_more_time, grant), min(time, deadline))
-
-    await wait_until(warn_at)
-    if slow := [grant for grant in grants if not needs_no_more_time(grant)]:
-        log.warning("closing the client waits for blocks that still run: %s", _list_occupants(shutdown, slow))
-    await wait_until(inf)
-
-
-def _may_be_in_use(shutdown: ClientShutdown, grant: GrantState) -> bool:
-    is_orphaned = any(block.is_orphaned() for block in grant.open_blocks) and grant not in shutdown.closing_blocks
-    return is_orphaned or shutdown.find_occupant(grant) is not None
 
 
 def _list_occupants(shutdown: ClientShutdown, grants: Sequence[GrantState]) -> str:

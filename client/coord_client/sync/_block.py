@@ -5,9 +5,12 @@ A thread cannot be cancelled, but its blocking calls to a client can. Once the g
 can clean up. `Call.cancel_if_block_ended` applies these two rules.
 """
 
+import inspect
 import threading
+import weakref
 from collections.abc import Callable, Collection
 from functools import partial
+from types import GeneratorType
 
 from coord_client._grants.block import OVERDUE_AFTER, Block
 from coord_client._grants.context import current_holder
@@ -15,6 +18,24 @@ from coord_client._grants.grant import GrantState
 from coord_client._grants.messages import report_loss_to_reader, report_overdue
 from coord_client._grants.registry import CLIENT_CLOSED
 from coord_client._runtime.clock import Timer
+
+type DescribeGenerator = Callable[[], str | None]
+
+
+def follow_generator() -> DescribeGenerator:
+    """Return a function that names the generator around the caller's `with` while a thread may be working in it.
+
+    That is so while the generator runs. If it implements a context manager, it is so until the generator ends: FastAPI
+    enters a dependency in one thread of its pool, and calls the endpoint in another.
+    """
+    caller = inspect.currentframe()
+    while caller is not None and caller.f_globals.get("__package__") == __package__:
+        caller = caller.f_back
+    if caller is None or not isinstance(generator := caller.f_generator, GeneratorType):
+        return lambda: None
+    name, reference = f"the generator {generator.__qualname__}", weakref.ref(generator)
+    is_manager = caller.f_back is not None and caller.f_back.f_code.co_name == "__enter__"
+    return lambda: name if is_manager or getattr(reference(), "gi_running", False) else None
 
 
 class ThreadBlock(Block):
@@ -26,14 +47,16 @@ class ThreadBlock(Block):
         thread: threading.Thread | None,
         open_blocks: dict[GrantState, ThreadBlock],
         cancel_calls: Callable[[GrantState], None],
+        describe_generator: DescribeGenerator,
     ) -> None:
         """The block stays in `open_blocks` until `close`. `cancel_calls` cancels the calls that are waiting in it."""
         self.thread = thread
         """The thread in the block; None until the function of `run` begins, and after the thread has left."""
         self.was_notified = False
         """Whether a call from the block has raised `ScopeEnded`."""
-        self._watcher: int | None = None
-        """Identifier of the thread that has last asked whether the grant is still held."""
+        self._watchers: set[int | None] = set()
+        """Identifiers of the threads that have asked whether the grant is still held."""
+        self._describe_generator = describe_generator
         self._grant = grant
         self._open_blocks = open_blocks
         self._cancel_calls = cancel_calls
@@ -41,13 +64,17 @@ class ThreadBlock(Block):
         open_blocks[grant] = self
 
     def find_occupant(self, closers: Collection[object]) -> str | None:
-        thread = self.thread
-        if thread is not None and not thread.is_alive():  # FastAPI enters a dependency in any thread of its pool
-            thread = next((other for other in threading.enumerate() if other.ident == self._watcher), None)
-        return None if thread is None or thread in closers or not thread.is_alive() else f"the thread {thread.name}"
+        if self.thread is None:
+            return None
+        is_orphaned = not self.thread.is_alive()
+        threads = [each for each in threading.enumerate() if each.ident in self._watchers] if is_orphaned else []
+        for thread in self.thread, *threads:
+            if thread.is_alive() and thread not in closers:
+                return f"the thread {thread.name}"
+        return self._describe_generator() if is_orphaned else None
 
     def on_watched(self) -> None:
-        self._watcher = getattr(current_holder(), "thread", None)
+        self._watchers.add(getattr(current_holder(), "thread", None))
 
     def cancel_for_stop(self) -> None:
         self._cancel_calls(self._grant)

@@ -10,9 +10,10 @@ import pytest
 from coord_client import ClientClosed, LockLost
 from coord_client._connecting import open_client
 from coord_protocol.records import ACL, Permission
+from coord_protocol.requests import OpCode
 from tests.client.backends import on_backends, on_each_asyncio, on_each_backend
 from tests.client.grants.kinds import GRANTS
-from tests.client.inline_server import InlineServer
+from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.opening import client_of
 
 
@@ -100,7 +101,7 @@ async def test_max_hold_ends_the_wait_and_frees_the_lock(max_hold, waits, is_kep
         assert bool(list_ephemerals(server)) == bool(server.sessions) == is_kept
 
 
-@pytest.mark.parametrize("trouble", [None, "no connection", "no permission"])
+@pytest.mark.parametrize("trouble", [None, "no connection", "cut", "no permission"])
 @on_backends("trio")
 async def test_close_gives_back_all_but_the_grant_in_use(trouble):
     async def own_much(client):
@@ -115,6 +116,8 @@ async def test_close_gives_back_all_but_the_grant_in_use(trouble):
 
     async def reconnect_late(client):
         await anyio.sleep(30.9)
+        if trouble == "cut":
+            server.on_request = Once(Action.CUT_BEFORE, OpCode.DELETE)
         if trouble == "no connection":
             server.is_silent = True
             server.cut_all()
@@ -195,6 +198,52 @@ async def test_close_waits_only_the_cleanup_time_once_asyncio_cancels_all_tasks(
     await asyncio.gather(*others, *holders, return_exceptions=True)
 
 
+async def leave_a_step_behind(client, seconds):
+    with suppress(TimeoutError):
+        async with client.lock("/leftover"), asyncio.timeout(0.5):
+            await asyncio.shield(asyncio.sleep(seconds))
+
+
+@on_backends("asyncio")
+async def test_leftovers_and_blocks_share_the_30_s():
+    server = InlineServer()
+    holders = lambda client: leave_a_step_behind(client, 20), lambda client: busy_holder(client.lock("/lock"), 40)
+    async with closing_beside(server, *holders) as seconds:
+        assert 30 <= seconds < 30.2
+        assert [path.split("/")[1] for path in list_ephemerals(server)] == ["lock"]
+
+
+@on_backends("asyncio")
+async def test_leftover_whose_time_ends_in_the_grace_period_of_other_work_keeps_its_lock():
+    async def work(_):
+        await asyncio.sleep(600)
+
+    async def lead(client):
+        with suppress(ClientClosed):
+            await client.election("/leader", grace_period=40).run(work)
+
+    server = InlineServer()
+    async with closing_beside(server, lambda client: leave_a_step_behind(client, 80), lead):
+        assert [path.split("/")[1] for path in list_ephemerals(server)] == ["leftover"]
+        await asyncio.sleep(10)
+
+
+@pytest.mark.parametrize("end", ["expiry", "deletion"])
+@pytest.mark.parametrize("grant", [lambda client: client.lock("/lock"), lambda client: client.queue("/queue").take()])
+@on_backends("trio")
+async def test_grant_without_a_znode_gets_only_the_cleanup_time(grant, end, caplog):
+    async def revoke(client):
+        await anyio.sleep(0.1)
+        server.expire(client.session_id) if end == "expiry" else server.remove(*list_ephemerals(server))
+
+    server = InlineServer()
+    async with closing_beside(server, lambda client: busy_holder(grant(client), 5), revoke) as seconds:
+        assert seconds < 1.2
+        assert not server.sessions
+
+    assert not find_expiry_warnings(caplog)
+
+
 # Blocks in which no other task runs.
 
 
@@ -271,8 +320,8 @@ async def test_break_from_a_generator_cancels_no_close_and_delays_none(generator
 
     assert anyio.current_time() - began_at < 0.1
     assert not server.sessions
+    await asyncio.sleep(2)
     assert len(caplog.records) == (generator == "kept")
-    await asyncio.sleep(0.5)
 
 
 @on_each_asyncio
@@ -282,7 +331,7 @@ async def test_close_waits_for_the_cleanup_of_a_dropped_generator():
             try:
                 yield
             finally:
-                await asyncio.sleep(4)
+                await take_a_step(4)
                 held_during_cleanup.extend(list_ephemerals(server))
 
     server, held_during_cleanup = InlineServer(), []
@@ -316,3 +365,33 @@ async def test_close_waits_for_the_task_that_has_taken_over_a_block():
 
     async with closing_beside(InlineServer(), holder) as seconds:
         assert 5 <= seconds < 5.2
+
+
+@on_each_asyncio
+async def test_close_waits_for_a_task_that_checks_a_block_whose_own_task_has_ended():
+    async def work(held):
+        held.check()
+        await asyncio.sleep(6)
+
+    async with client_of(InlineServer()) as client:
+        stack = AsyncExitStack()
+        held = await asyncio.create_task(stack.enter_async_context(client.lock("/lock")))
+        worker = asyncio.create_task(work(held))
+        await asyncio.sleep(1)
+
+    assert worker.done()
+
+
+@on_each_asyncio
+async def test_close_cancels_the_task_to_which_it_has_handed_a_generator():
+    async def read_slowly():
+        async with client.lock("/lock"):
+            yield
+            await asyncio.sleep(600)
+
+    async with client_of(InlineServer()) as client:
+        await anext(rows := read_slowly())
+        reader = asyncio.ensure_future(anext(rows))
+        await asyncio.sleep(1)
+
+    assert isinstance(reader.exception(), LockLost)

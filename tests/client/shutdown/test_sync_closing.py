@@ -7,8 +7,9 @@ from contextlib import ExitStack, contextmanager, suppress
 import pytest
 
 from coord_client import LockLost
-from coord_client._grants import grant, leftovers
-from coord_client.sync import _exit, _process
+from coord_client._grants import grant, life_cycle
+from coord_client._shutdown import closing
+from coord_client.sync import _exit, _process, _work
 from tests.client.inline_server import InlineServer
 from tests.client.opening import open_sync_client
 from tests.waiting import WAIT_TIMEOUT, wait_until
@@ -60,7 +61,7 @@ def list_locks(server):
 @pytest.mark.parametrize("end", ["close", "exit", "second Ctrl-C"])
 @pytest.mark.usefixtures("short_cleanup")
 def test_lock_of_a_busy_thread_is_left_to_expire_and_all_else_is_freed(end, server, client, monkeypatch, caplog):
-    monkeypatch.setattr(leftovers, "MAX_LINGER", 0.1 if end == "close" else 600)
+    monkeypatch.setattr(closing, "MAX_LINGER", 0.1 if end == "close" else 600)
     client.create("/ephemeral", ephemeral=True)
     client.lock("/acquired").acquire()
 
@@ -77,7 +78,7 @@ def test_lock_of_a_busy_thread_is_left_to_expire_and_all_else_is_freed(end, serv
 
 @pytest.mark.usefixtures("short_cleanup")
 def test_close_in_an_exit_handler_waits_only_the_cleanup_time(server, client, monkeypatch):
-    monkeypatch.setattr(leftovers, "MAX_LINGER", 600)
+    monkeypatch.setattr(closing, "MAX_LINGER", 600)
     with in_block(client.lock("/busy")), monkeypatch.context() as patch:
         ended = threading.Thread(target=int)
         patch.setattr(threading, "main_thread", lambda: ended)
@@ -120,12 +121,13 @@ def test_thread_that_sleeps_in_its_grant_hands_over_at_once(end, server, client)
 def test_block_whose_thread_has_ended_is_in_use_only_if_another_thread_checks_it(
     is_watched, server, client, monkeypatch
 ):
-    monkeypatch.setattr(leftovers, "MAX_LINGER", 0.1)
+    monkeypatch.setattr(closing, "MAX_LINGER", 0.1)
     stack = ExitStack()
     with ThreadPoolExecutor(1) as dependencies, ThreadPoolExecutor(1) as endpoints:
         held = dependencies.submit(stack.enter_context, client.lock("/lock")).result()
         endpoints.submit(held.check if is_watched else int).result()
         dependencies.shutdown()
+        held.check()  # the closing thread does not count
 
         client.close()
 
@@ -153,3 +155,51 @@ def test_function_that_closes_its_own_client_frees_its_grant(server, client):
         assert has_closed.wait(WAIT_TIMEOUT)
 
     assert not server.sessions
+
+
+@pytest.mark.parametrize("generator", ["context manager", "running", "suspended"])
+@pytest.mark.usefixtures("short_cleanup")
+def test_generator_is_in_use_after_its_first_thread_has_ended_unless_it_is_between_two_items(generator, server, client):
+    def steps():
+        with client.lock("/lock"):
+            yield
+            began.set()
+            may_end.wait(WAIT_TIMEOUT)
+
+    began, may_end = threading.Event(), threading.Event()
+    rows, manager = steps(), contextmanager(steps)()
+    with ThreadPoolExecutor(1) as first, ThreadPoolExecutor(1) as second:
+        first.submit(manager.__enter__ if generator == "context manager" else rows.__next__).result()
+        first.shutdown()
+        if generator == "running":
+            second.submit(next, rows)
+            assert began.wait(WAIT_TIMEOUT)
+
+        _process._stop()
+        may_end.set()
+
+    assert list_locks(server) == ([] if generator == "suspended" else ["lock"])
+
+
+@pytest.mark.parametrize("thread_ends", [False, True])
+@pytest.mark.usefixtures("short_cleanup")
+def test_abandoned_thread_of_a_function_keeps_its_grant_but_delays_no_close(thread_ends, server, client, monkeypatch):
+    def lead(_):
+        began.set()
+        may_end.wait(WAIT_TIMEOUT)
+
+    monkeypatch.setattr(life_cycle, "CLEANUP_AFTER_STOP", 0.01)
+    monkeypatch.setattr(_work, "CLEANUP_AFTER_LOSS", 0.01)
+    monkeypatch.setattr(closing, "MAX_LINGER", 600)
+    began, may_end = threading.Event(), threading.Event()
+    with client.election("/leader", grace_period=0).running(lead):
+        assert began.wait(WAIT_TIMEOUT)
+    assert client.election("/leader").leader() is not None
+
+    if thread_ends:
+        may_end.set()
+        wait_until(lambda: client.election("/leader").leader() is None)
+    client.close()
+    may_end.set()
+
+    assert list_locks(server) == ([] if thread_ends else ["leader"])

@@ -130,8 +130,7 @@ class AsyncioBackend(Backend):
 
     def spare_closing_task(self, grants: Iterable[GrantState], closers: Collection[object]) -> None:
         for block in find_asyncio_blocks(grants):
-            if block.heirs is not None:
-                block.heirs.spare(closers)
+            block.spare(closers)
 
     async def check_private_facts(self) -> None:
         if not self._is_for_threads:  # no code of the application runs in that loop

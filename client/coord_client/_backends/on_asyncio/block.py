@@ -62,6 +62,8 @@ class AsyncioBlock(Block):
         self._timer: asyncio.Handle | None = None
         """The next step of the cancellation."""
         self._is_block_open = True
+        self._is_disowned = False
+        """Whether the entering task closes the client outside the block, which a generator keeps open."""
         self._survivors: set[Task] = set()
 
     def on_watched(self) -> None:
@@ -69,13 +71,18 @@ class AsyncioBlock(Block):
             self.heirs.on_watched()
 
     def find_occupant(self, closers: Collection[object]) -> str | None:
-        for task in self._task, *self._own_cancellations:  # the latter include the heirs
+        watchers = () if self.heirs is None else self.heirs.watchers
+        for task in self._task, *self._own_cancellations, *watchers:  # the cancelled tasks include the heirs
             if not task.done() and task not in closers:
                 return describe_task(task)
         return None if self.heirs is None else self.heirs.describe_running_generator()
 
     def is_orphaned(self) -> bool:
         return self._task.done()
+
+    def spare(self, closers: Collection[object]) -> None:
+        """Keep the end of the grant from cancelling the tasks that close the client, unless they are in the block."""
+        self._is_disowned = self.heirs is not None and self.heirs.spare(closers)
 
     # A graceful shutdown.
 
@@ -137,7 +144,7 @@ class AsyncioBlock(Block):
             self._work.cancels_new_tasks = is_overdue
 
         if not has_running_tasks:
-            if self._is_block_open:  # its own task has ended, but another task may run its code
+            if self._is_block_open and not self._is_disowned:  # its task has ended, but another may run its code
                 report_overdue(self._grant)
         elif not is_overdue:
             self._replace_timer(self._loop.call_later(REPEAT_PAUSE, self._cancel_again, repeats_left - 1))
@@ -152,9 +159,7 @@ class AsyncioBlock(Block):
         """Cancel the task that runs the block, or the survivors of the block. Return False if no such task runs."""
         if self._is_block_open:
             task: Task | None = self._task
-            if self.heirs is not None and self.heirs.is_disowned:
-                task = None
-            elif self._task.done():
+            if self._task.done() or self._is_disowned:
                 task = self.heirs.find(self._own_cancellations) if self._is_loss and self.heirs is not None else None
             if task is not None:
                 self._cancel_task(task)

@@ -19,6 +19,7 @@ from coord_client._backends.on_asyncio.internals import (
     Task,
     find_running_generators,
     find_waiters,
+    is_iterated,
     list_generators,
 )
 
@@ -36,10 +37,10 @@ class Heirs:
         self._task = task
         generators = list_generators()
         self._generator = generators[-1] if generators else None
-        self._iterated = next(filter(_is_iterated, generators), None) if generators else None
+        self._iterated = next(filter(is_iterated, generators), None) if generators else None
         """The innermost generator around the block that has a reader, unless the client is closed from inside it."""
-        self.is_disowned = False
-        """Whether the entering task closes the client outside the block, which a generator keeps open."""
+        self.watchers: list[Task] = []
+        """Tasks that have asked whether the grant is still held since the entering task has ended."""
         self._waiters: dict[Task, int] = {}
         for waiter in find_waiters(task):
             if waiter in lasting_tasks:
@@ -65,20 +66,25 @@ class Heirs:
 
     def on_watched(self) -> None:
         """Record that the caller looks after the grant. Any thread may call this."""
-        if self._waiters and not self._are_waiters_spared:
+        if self._waiters or self._task.done():
             try:
                 caller = asyncio.current_task()
             except RuntimeError:  # a thread
                 caller = None
-            self._are_waiters_spared = caller is not self._task and caller not in self._waiters
+            self._are_waiters_spared |= caller is not self._task and caller not in self._waiters
+            if caller is not None and self._task.done() and caller not in self.watchers:
+                self.watchers = [caller, *(task for task in self.watchers if not task.done())]
 
-    def spare(self, closers: Collection[object]) -> None:
-        """Keep the end of the grant from cancelling the running task and its waiters, unless it runs in the block."""
-        if any(closer in self._waiters for closer in closers):
-            self._are_waiters_spared = True
+    def spare(self, closers: Collection[object]) -> bool:
+        """Exclude the running task and its waiters. Return whether the entering task is one, and has left the block."""
         if self._iterated in list_generators():
             self._iterated = None
-        self.is_disowned = self._iterated is not None and self._task in closers
+        is_disowned = self._iterated is not None and self._task in closers
+        if is_disowned:
+            self._generator = self._iterated
+        if is_disowned or any(closer in self._waiters for closer in closers):
+            self._are_waiters_spared = True
+        return is_disowned
 
     def describe_running_generator(self) -> str | None:
         """Name the generator around the block while any task runs it, such as asyncio's own after a `break`."""
@@ -86,8 +92,3 @@ class Heirs:
         if isinstance(generator, AsyncGeneratorType) and generator.ag_running:
             return f"the generator {generator.__qualname__}"
         return None
-
-
-def _is_iterated(generator: FrameType) -> bool:
-    """Return False for a running generator that implements a context manager, as with `asynccontextmanager`."""
-    return generator.f_back is None or generator.f_back.f_code.co_name != "__aenter__"

@@ -122,6 +122,11 @@ def list_generators() -> list[FrameType]:
     return generators
 
 
+def is_iterated(generator: FrameType) -> bool:
+    """Return False for a running generator that implements a context manager, as with `asynccontextmanager`."""
+    return generator.f_back is None or generator.f_back.f_code.co_name != "__aenter__"
+
+
 def find_running_generators() -> dict[FrameType, Task]:
     """Return the frames of the async generators in which tasks are waiting, with these tasks. This reads all tasks."""
     return {frame: task for task in asyncio.all_tasks() for frame in find_generators(task.get_coro())}

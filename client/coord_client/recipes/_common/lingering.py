@@ -38,7 +38,7 @@ def free_after_leftovers(
         return is_intact() and grant.now() < session.deadline - min_margin(session.timeout)
 
     def is_kept_by_close() -> bool:
-        return session.shutdown.is_finished and not session.is_closed and session.shutdown.must_keep(grant)
+        return session.shutdown.is_closing and not session.is_closed and session.shutdown.must_keep(grant)
 
     async def linger() -> None:
         try:
@@ -51,9 +51,7 @@ def free_after_leftovers(
                     is_exiting=session.shutdown.is_exiting,
                     is_kept=is_kept_by_close,
                 )
-                if is_kept_by_close():
-                    session.grants.lingering.discard(grant)  # the close waits no longer, and leaves it to expire
-                    await poll(lambda: not is_kept_by_close(), sleep=session.backend.sleep_uncancelled)
+                await poll(lambda: not is_kept_by_close(), sleep=session.backend.sleep_uncancelled)
                 work_ended.set()
                 await free()
         finally:

@@ -142,6 +142,7 @@ class Held(Grant):
 
     def _on_znode_changed(self, event: WatchEvent) -> None:
         if event.type is EventType.DELETED:
+            self._grant.work.znode = ""
             self._grant.lose(_ZNODE_DELETED)
         else:
             self._grant.lose("the lock's znode was changed")

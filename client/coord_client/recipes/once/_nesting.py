@@ -18,7 +18,7 @@ async def refuse_nested_call(client: BaseClient, path: str) -> None:
     """Raise `BadArguments` in the block of this client's run of the job, and in a descendant of a run's command."""
     lock = join(path, LOCK)
     is_nested = any(
-        grant.kind is GrantKind.ROLE and grant.work.lock_path == lock and grant._registry is client.session.grants
+        grant.kind is GrantKind.ROLE and grant.work.lock_path == lock and grant in client.session.grants.held
         for grant in current_blocks()
     )
     for name in os.environ.get(RUNS_VARIABLE, "").split():  # a daemon keeps the names after these runs have ended
