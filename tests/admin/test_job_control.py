@@ -1,7 +1,7 @@
 """`coord job run` and `coord job stop`, in virtual time."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, nullcontext, suppress
 from datetime import datetime
 from functools import partial
 from typing import Any
@@ -385,7 +385,7 @@ async def test_crontab_counts_its_ticks_from_its_load_and_not_from_its_connectio
 
     async with open_scene() as scene:
         options = LockOptions(ClusterOptions("unused:1"), (), "host", 10, False, 20, None)
-        scheduler = Scheduler(options, run_job, lambda subject, text: None)
+        scheduler = Scheduler(options, run_job, lambda subject, text: None, nullcontext)
         scheduler.replace_jobs(parse_crontab(f"CRON_TZ=UTC\n# coord: {PATH} --seconds 2\n{NIGHTLY} true\n", "tab").jobs)
         await trio.sleep(3)
         with trio.move_on_after(1):
