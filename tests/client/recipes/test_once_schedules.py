@@ -77,6 +77,41 @@ async def test_schedule_counts_from_its_call_during_an_outage(is_announced_later
     assert ticks == [TICK]
 
 
+async def test_tick_from_an_outage_runs_although_a_later_call_stores_the_schedule_before_its_claim():
+    ticks = []
+    async with world_at(TICK - 2 * SECOND) as (world, client):
+        worker = await world.connect()
+        await wait_briefly(client, "0 14 * * *")
+        world.partition({worker}, {1})
+        async with worker.once_per(PATH, NIGHTLY).running(recording(ticks)):
+            async with client.lock(f"{PATH}/lock"):
+                await trio.sleep(2)
+                world.heal()
+                await trio.sleep(3)
+                await announce(client, PATH, Cron(NIGHTLY), waits=True)
+            await trio.sleep(1)
+
+    assert ticks == [TICK]
+
+
+async def test_first_tick_does_not_run_again_if_the_job_is_reset_during_its_run():
+    ticks = []
+
+    async def reset(run):
+        ticks.append(run.scheduled_at)
+        if len(ticks) == 1:
+            await client.set(PATH, b"")
+
+    async with world_at(TICK - SECOND) as (world, client):
+        world.partition({client}, {1})
+        async with client.once_per(PATH, NIGHTLY).running(reset):
+            await trio.sleep(2)
+            world.heal()
+            await trio.sleep(3)
+
+    assert ticks == [TICK]
+
+
 async def test_later_workers_schedule_is_stored_again_after_a_run_of_the_earlier_one():
     ticks = []
     async with world_at(TICK - 3 * SECOND) as (world, client), client.once_per(PATH, NIGHTLY).running(recording(ticks)):

@@ -33,8 +33,8 @@ class Call(NamedTuple):
     """Time at which the call began; 0 before its first reading."""
     waited_from_ms: int = 0
     """Time from which the call has waited for a tick. It has finished with all earlier ticks."""
-    first_call_ms: int = 0
-    """`Claim.first_call_ms` in the last reading. It changes if an operator resets the job."""
+    seen: Claim = Claim()
+    """The record in the last reading. After a reset of the job, the same schedule has another `first_call_ms`."""
     queued_for_ms: int = 0
     """The latest tick for which the call has found the lock held."""
 
@@ -81,12 +81,12 @@ class Step(NamedTuple):
 def observe(call: Call, stored: Claim, now_ms: int) -> Call:
     """Return what a call remembers after a reading. It begins anew after a reset of the job, or a jump back."""
     from_ms = now_ms if call.waited_from_ms > now_ms + 1 else call.waited_from_ms
-    if stored.schedule in (call.schedule, Schedule()) and call.first_call_ms not in (0, stored.first_call_ms):
+    has_no_new_schedule = stored.schedule == Schedule() or stored.schedule == call.seen.schedule == call.schedule
+    if has_no_new_schedule and call.seen.first_call_ms not in (0, stored.first_call_ms):
         from_ms = max(from_ms, stored.first_call_ms or now_ms)
     if call.waits and from_ms <= stored.tick_ms <= now_ms:
         from_ms = stored.tick_ms + 1  # that tick has had its run, even if the record of it is lost
-    started_ms = min(call.started_ms, now_ms)
-    return call._replace(started_ms=started_ms, waited_from_ms=from_ms, first_call_ms=stored.first_call_ms)
+    return call._replace(started_ms=min(call.started_ms, now_ms), waited_from_ms=from_ms, seen=stored)
 
 
 def choose_step(call: Call, reading: Reading, ends_ms: float = inf) -> Step:
