@@ -47,6 +47,13 @@ def test_forced_run_uses_up_its_tick_only_if_that_is_owed(tick, used):
     assert claim.last_run == format_time(at(125))
 
 
+def test_forced_run_uses_up_no_tick_of_an_expression_that_has_replaced_an_interval():
+    period = Claim(format_time(at(0)), schedule=Schedule(interval_ms=3_600_000), period_start_ms=at(0), run_ms=at(0))
+    forced = claim_forced(adopt_cron(HOURLY, period, at(30)), at(0), now_ms=at(59.5))
+
+    assert step_at(60, call_at(30), forced).action is Action.CLAIM
+
+
 def test_forced_run_of_a_new_job_uses_up_nothing():
     forced = claim_forced(Claim(), at(-0.5), now_ms=at(-0.5))
 

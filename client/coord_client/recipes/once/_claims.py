@@ -15,8 +15,8 @@ def adopt_cron(cron: Cron, stored: Claim, called_ms: int) -> Claim:
             for tick_ms in sorted((cron.find_latest(called_ms), earlier.find_latest(called_ms))):
                 if cron.has_tick(tick_ms) and _owes(earlier, stored, tick_ms):
                     first_call_ms = tick_ms - 1
-        stored = _replace_schedule(stored, cron.schedule)
         stored = stored._replace(first_call_ms=first_call_ms, tick_ms=find_covered(stored))
+        stored = _replace_schedule(stored, cron.schedule)
     if stored.is_paused:
         return stored
     # The later time counts, so that workers with two releases of tzdata do not correct each other for ever.
