@@ -37,8 +37,9 @@ def free_after_leftovers(
     def is_safe() -> bool:
         return is_intact() and grant.now() < session.deadline - min_margin(session.timeout)
 
-    def is_kept_by_close() -> bool:
-        return session.shutdown.is_closing and not session.is_closed and session.shutdown.must_keep(grant)
+    def is_kept() -> bool:
+        may_keep = session.shutdown.is_closing or grant.work.is_awaited
+        return may_keep and not session.is_closed and session.shutdown.must_keep(grant)
 
     async def linger() -> None:
         try:
@@ -49,9 +50,9 @@ def free_after_leftovers(
                     is_pointless=lambda: session.is_closed,
                     is_safe=is_safe,
                     is_exiting=session.shutdown.is_exiting,
-                    is_kept=is_kept_by_close,
+                    is_kept=is_kept,
                 )
-                await poll(lambda: not is_kept_by_close(), sleep=session.backend.sleep_uncancelled)
+                await poll(lambda: not is_kept(), sleep=session.backend.sleep_uncancelled)
                 work_ended.set()
                 await free()
         finally:
