@@ -15,11 +15,12 @@ import pytest
 import trio
 
 import coord
+from coord.admin.jobs.running import stop_run
 from coord.cli.common.cluster import ClusterOptions
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.guard.background_guards import BackgroundGuards
 from coord.cli.guard.guard_source import GuardRequest
-from coord.cli.guard.guarded_command import CommandEnded
+from coord.cli.guard.guarded_command import CommandEnded, Stop
 from coord.cli.jobs.cron import command as cron
 from coord.cli.jobs.cron import scheduler as cron_scheduler
 from coord.cli.jobs.cron.crontab_file import CrontabFile
@@ -48,7 +49,18 @@ class Guard:
     request: GuardRequest
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
 
-    async def run(self, environment: Mapping[str, str], *_: object, **__: object) -> CommandEnded:
+    async def run(self, environment: Mapping[str, str], *_: object, stop: Stop, **__: object) -> CommandEnded:
+        async with trio.open_nursery() as tasks:
+            tasks.start_soon(self._stop_after, stop)
+            ended = await self._sleep(environment)
+            tasks.cancel_scope.cancel()
+        return ended
+
+    async def _stop_after(self, stop: Stop) -> None:
+        await stop()
+        self.stop()
+
+    async def _sleep(self, environment: Mapping[str, str]) -> CommandEnded:
         with self.scope:
             await trio.sleep(float(self.request.command[-1].split()[1]))
             self.host.finished.append(f"{self.request.label}{environment['COORD_SCHEDULED_AT'][11:16]}")
@@ -140,6 +152,15 @@ def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Host]:
     previous = signal.getsignal(signal.SIGHUP)
     yield host
     signal.signal(signal.SIGHUP, previous)
+
+
+async def test_operators_stop_ends_the_command_of_only_that_job(host: Host) -> None:
+    async with coord.simulated(servers=1, start=START) as world, host.serving(world, job("/a", 9) + job("/b", 9)):
+        await trio.sleep(12)
+        await stop_run(await world.connect(), "/a", 1)
+        await trio.sleep(9)
+
+    assert (host.finished, host.count("exit code 143")) == (["/b: 12:00"], 1)
 
 
 async def test_jobs_run_at_their_ticks_and_an_edit_applies_by_itself(host: Host) -> None:
