@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Iterator
-from datetime import datetime
+from datetime import UTC, datetime
 from functools import partial
 from typing import Any, Final
 
@@ -18,7 +18,7 @@ from coord.cli.common.cluster_options import cluster_options
 from coord.cli.common.exit_codes import AS_SUPERUSER, ExitCode, Failure
 from coord.cli.common.formatting import count, duration, quantity
 from coord.cli.common.jobs import describe_job, describe_job_problem, describe_schedule
-from coord.cli.common.parameters import Duration, json_option
+from coord.cli.common.parameters import Duration, Parsed, json_option
 from coord.cli.common.tables import PlainTable
 from coord.cli.common.time_options import format_time
 from coord.cli.common.unfiltered import read_unfiltered
@@ -31,6 +31,7 @@ from coord_protocol.printable import printable
 
 SEARCHED_BY_DEFAULT: Final = 50_000  # znodes; about 3 s of CPU time in the command
 RUNS_BY_DEFAULT: Final = 20
+TICK_TYPE: Final = Parsed("TIME", lambda text: datetime.fromisoformat(text).astimezone(UTC), ValueError, OverflowError)
 
 
 @click.group()
@@ -195,7 +196,7 @@ def _format_outcome(row: RunRow) -> str:
 @job.command()
 @path_argument
 @click.option(
-    "--tick", type=datetime.fromisoformat, metavar="TIME",
+    "--tick", type=TICK_TYPE,
     help="A past tick, such as 2026-07-01T02:30+02:00. Without an offset, it is in this machine's time zone, as in "
     "`coord job runs`.  [default: the latest tick]",
 )  # fmt: skip

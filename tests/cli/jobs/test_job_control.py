@@ -60,6 +60,13 @@ def test_run_exits_by_the_outcome_and_doctor_names_the_command(shell: Shell, cli
     assert (len(ticks), ticks[0]) == (2, "2021-01-01T00:00:00+09:00")
 
 
+@pytest.mark.parametrize("tick", ["yesterday", "0001-01-01", "0001-01-01T00:00+05:00"])
+def test_run_refuses_an_unusable_time(shell: Shell, client: Client, tick: str) -> None:
+    run_job(client, "/job")
+
+    assert shell.ask("job", "run", "/job", "--tick", tick).code == 2
+
+
 def test_list_names_the_worker_of_a_hung_run_and_stop_ends_it(shell: Shell, client: Client) -> None:
     with connect(shell.servers, name="earlier") as earlier:
         run_job(earlier, "/job", "disk full")
@@ -124,7 +131,6 @@ def test_import_brings_a_later_run_and_ends_no_pause(shell: Shell, client: Clien
     assert json.loads(client.get("/copy/job/outcome").data)["failure"] == ""
 
 
-@pytest.mark.ci
 @pytest.mark.e2e
 def test_stop_gives_a_command_sigterm_and_time_to_clean_up(shell: Shell, client: Client, tmp_path: Path) -> None:
     script = "trap 'sleep 0.3; touch cleaned; exit 0' TERM; touch begun; sleep 60 & wait"
