@@ -118,6 +118,17 @@ def test_import_of_an_earlier_state_moves_no_job_back(shell: Shell, client: Clie
     assert (client.get("/shop/config").data, client.exists("/shop/debug")) == (b"good", None)
 
 
+def test_live_import_of_a_jobs_empty_znode_ends_no_pause(shell: Shell, client: Client, tmp_path: Path) -> None:
+    client.ensure_path("/shop/job")
+    (tmp_path / "empty.json").write_text(shell.ask("export", "/shop").text)
+    run_job(client, "/shop/job")
+    shell.ask("job", "pause", "/shop/job")
+    before = client.get("/shop/job")
+
+    assert shell.ask("import", str(tmp_path / "empty.json"), "--live").code == 0
+    assert client.get("/shop/job") == before
+
+
 def test_import_brings_a_later_run_and_ends_no_pause(shell: Shell, client: Client, tmp_path: Path) -> None:
     run_job(client, "/copy/job", "disk full")
     shell.ask("job", "pause", "/copy/job")
