@@ -14,6 +14,7 @@ dns               host name lookups
 renewable         certificates and passwords that are reloaded; only this module, `dns` and the next two do I/O
 text_files        the reading of settings, profiles, passwords and certificates, up to a limit
 platform          features that only some systems have
+tls_errors        explanations for unusable certificates and keys
 jute              the encoding; codecs are compiled from the declarations of records
 records           Stat, ACL, watch events
 acls              how a znode inherits an ACL, whether one ACL is within another, and the letters of permissions
@@ -23,6 +24,9 @@ extensions/       opcodes from 1000 on: status, leases, named sessions, operator
 leases            the requests that hold a lock for a fixed time
 locks             the rule that decides who holds a lock, and the requests for locks
 queues            the znodes of a queue, and the requests for queues
+jobs              the data of a periodic job's znodes
+job_health        whether a periodic job is in trouble
+timers            the TTL and the delay of a znode, and the requests with which a copy keeps them
 default_flags     the white space that says which fields of a JSON value have their defaults
 numbering         numbered writes, which take effect exactly once
 frames            lengths, headers, special xids

@@ -12,6 +12,7 @@ list of such names. The docstring of each fallback says what is weaker.
     poll          epoll and eventfd
     process       scheduling, memory, the parent's death, other processes
     sockets       socket options, and the users of Unix sockets
+    time_zones    time zones as the variable TZ names them
     unix_tool     standard streams and signals of the command line
 
 The code tests for each feature separately, and never looks at `sys.platform`. A Python for Linux may lack a constant

@@ -5,6 +5,7 @@ Begin with `driver`. Each module imports only modules below it:
     process          signals, and reports to systemd
     server           starts and stops all other parts, and checks whether a start would succeed
     copied_directory  lets a single server skip ahead on a copy of its data directory
+    revocations      ends the connections whose credentials were removed
     statistics_collector  collects the statistics of a running server from its parts
     logs/            the server's log lines, and the audit log
     network/         the hub, which serves all sockets in one task

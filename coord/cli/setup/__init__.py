@@ -6,4 +6,5 @@ renew          `coord renew`: new certificates for all of them
 folder         the layout of the cluster's folder, and how its files are written
 hosts          the list of the members and their addresses
 certificates   the CAs
+subjects       the subjects of the applications' certificates
 """

@@ -23,6 +23,20 @@ On the servers, each record is a child znode:
 
 Any client may read and write these znodes. Every child counts as a record, so keep locks and queues elsewhere. The
 recipe needs coord's servers.
+
+    _mapping         the public class; begin here
+    _replica         loads the records, and follows their changes
+    _moment          the records at one moment
+    _record_type     the path and the type of the records
+    _keys            converts keys to the names of znodes, and back
+    _unknown_fields  preserves the stored fields that the class lacks
+    _draft           runs the function of an update on private copies
+    _pending_item    an item that an update puts into a queue
+    _backlog         decides which pending updates run, wait or finish
+    _batch           combines concurrent updates into one transaction
+    _committer       the task that sends the commits, and applies new changes
+    _registration    a record that exists only while its process runs
+    _registrations   the index of these records
 """
 
 #     _mapping          the class `Replicated`
