@@ -41,7 +41,7 @@ ANY_TOKEN: Final = 0
 
 def validate_owner(owner: str) -> None:
     """Raise `ValueError` if a text cannot be the owner of a lease."""
-    if not owner.strip():  # otherwise all jobs with an unset variable would share one lease
+    if not owner.strip():  # otherwise all scripts with an unset variable would share one lease
         raise ValueError("the owner of a lease is empty; pass a unique id, such as the id of a run or a booking")
     if len(owner) > MAX_OWNER_LENGTH:
         raise ValueError(f"the owner of a lease has {len(owner)} characters; use at most {MAX_OWNER_LENGTH}")

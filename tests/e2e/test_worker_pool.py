@@ -1,4 +1,4 @@
-"""examples/worker_pool.py with workers that are stopped, killed and suspended: each job has exactly one result."""
+"""examples/worker_pool.py with workers that are stopped, killed and suspended: each item has exactly one result."""
 
 import re
 import signal
@@ -11,7 +11,7 @@ import trio
 
 from coord import EmbeddedServer
 from coord.admin import Admin
-from coord.cli.demo.jobs import Jobs
+from coord.cli.demo.items import Items
 from coord.cli.demo.worker_pool import (
     LEADER,
     RESULTS,
@@ -30,19 +30,19 @@ from tests.waiting import until
 pytestmark = pytest.mark.e2e
 
 NAMES = ("w1", "w2", "w3")
-JOB_COUNT = 24
+ITEM_COUNT = 24
 
 
 class PoolWithProducer:
-    """Three workers, and a client that creates jobs and checks the results."""
+    """Three workers, and a client that creates items and checks the results."""
 
     def __init__(self, pool: WorkerPool, client: Client) -> None:
         self.pool = pool
         self.client = client
-        self.jobs = Jobs(client)
+        self.items = Items(client)
 
-    async def put_jobs(self) -> None:
-        await self.jobs.add(JOB_COUNT)
+    async def put_items(self) -> None:
+        await self.items.add(ITEM_COUNT)
 
     async def all_ready(self) -> None:
         with trio.fail_after(TEST_TIMEOUT):
@@ -50,7 +50,7 @@ class PoolWithProducer:
                 await trio.sleep(0.05)
 
     async def leader(self) -> str:
-        """The current leader. Waits until a job was done."""
+        """The current leader. Waits until an item was done."""
         await until(lambda: self.pool.done > 0 and self.pool.token > 0)
         return self.pool.leader
 
@@ -61,8 +61,8 @@ class PoolWithProducer:
 
     async def expect_one_result_each(self) -> None:
         with trio.fail_after(TEST_TIMEOUT):
-            await self.jobs.check()
-        assert len(await self.client.get_children(RESULTS)) == JOB_COUNT
+            await self.items.check()
+        assert len(await self.client.get_children(RESULTS)) == ITEM_COUNT
 
 
 @asynccontextmanager
@@ -78,10 +78,10 @@ async def pool_at_work(directory: Path) -> AsyncIterator[PoolWithProducer]:
 
 
 @pytest.mark.ci
-async def test_sigterm_releases_the_leadership_and_repeats_no_job(tmp_path: Path) -> None:
+async def test_sigterm_releases_the_leadership_and_repeats_no_item(tmp_path: Path) -> None:
     async with pool_at_work(tmp_path) as scene:
         await scene.all_ready()
-        await scene.put_jobs()
+        await scene.put_items()
         await until(lambda: len(scene.pool.begun) >= len(NAMES) and scene.pool.token > 0)
         leader = scene.pool.leader
 
@@ -97,9 +97,9 @@ async def test_sigterm_releases_the_leadership_and_repeats_no_job(tmp_path: Path
 
 @pytest.mark.ci
 async def test_next_worker_leads_when_leader_is_killed(tmp_path: Path) -> None:
-    """Another worker does the unfinished job of the old leader."""
+    """Another worker does the unfinished item of the old leader."""
     async with pool_at_work(tmp_path) as scene:
-        await scene.put_jobs()
+        await scene.put_items()
         leader = await scene.leader()
 
         scene.pool.processes[leader].kill()
@@ -129,7 +129,7 @@ async def test_worker_restarts_while_its_last_session_lives(tmp_path: Path) -> N
         scene.pool.processes[follower].kill()
         await scene.pool.start(follower)
 
-        await scene.put_jobs()
+        await scene.put_items()
         await scene.expect_one_result_each()
 
 
@@ -137,7 +137,7 @@ async def test_worker_restarts_while_its_last_session_lives(tmp_path: Path) -> N
 async def test_suspended_leader_is_refused_by_fencing_token(tmp_path: Path) -> None:
     """It resumes when another worker leads, and becomes a candidate again."""
     async with pool_at_work(tmp_path) as scene:
-        await scene.put_jobs()
+        await scene.put_items()
         leader = await scene.leader()
         old = await scene.client.election(LEADER).leader()
         assert old is not None
@@ -153,7 +153,7 @@ async def test_suspended_leader_is_refused_by_fencing_token(tmp_path: Path) -> N
 
 
 @pytest.mark.slow
-async def test_jobs_that_compute_for_longer_than_a_session_get_one_result_each(
+async def test_items_that_compute_for_longer_than_a_session_get_one_result_each(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     computation = f"    end = time.monotonic() + {SESSION_TIMEOUT + 2}\n    while time.monotonic() < end: pass"
@@ -164,25 +164,25 @@ async def test_jobs_that_compute_for_longer_than_a_session_get_one_result_each(
     monkeypatch.setattr("coord.cli.demo.worker_pool.find_worker_program", lambda: program)
 
     async def count_repeats(fault: signal.Signals) -> int:
-        """Signal one of three busy workers, check the results, and return the number of repeated jobs."""
+        """Signal one of three busy workers, check the results, and return the number of repeated items."""
         await scene.all_ready()
-        await scene.jobs.add(len(NAMES))
-        jobs = scene.jobs.added[-len(NAMES) :]
-        await until(lambda: all(pool.begun[job] for job in jobs))
+        await scene.items.add(len(NAMES))
+        items = scene.items.added[-len(NAMES) :]
+        await until(lambda: all(pool.begun[item] for item in items))
 
         if fault is signal.SIGTERM:
             pool.stop("w1")
         else:
             pool.processes["w1"].send_signal(fault)
         if fault is signal.SIGSTOP:
-            await until(lambda: any(pool.begun[job] > 1 for job in jobs))
+            await until(lambda: any(pool.begun[item] > 1 for item in items))
             pool.processes["w1"].send_signal(signal.SIGCONT)
         else:
             await pool.processes["w1"].wait()
             await pool.start("w1")
 
-        await scene.jobs.check()
-        return sum(pool.begun[job] - 1 for job in jobs)
+        await scene.items.check()
+        return sum(pool.begun[item] - 1 for item in items)
 
     async with pool_at_work(tmp_path) as scene:
         pool = scene.pool
@@ -194,10 +194,10 @@ async def test_jobs_that_compute_for_longer_than_a_session_get_one_result_each(
 @pytest.mark.ci
 async def test_name_of_a_worker_may_contain_a_slash(coord_server: EmbeddedServer) -> None:
     async with connect(coord_server.address) as client, open_pool(coord_server.address) as pool:
-        jobs = Jobs(client)
-        await jobs.add(1)
+        items = Items(client)
+        await items.add(1)
 
         await pool.start("eu/w1")
 
         with trio.fail_after(TEST_TIMEOUT):
-            await jobs.check()
+            await items.check()

@@ -1,4 +1,4 @@
-"""The life cycle of a grant: a lock, a permit, a leadership, a partition or a job. No I/O.
+"""The life cycle of a grant: a lock, a permit, a leadership, a partition, an item or a run. No I/O.
 
     HELD ──► STOPPING ──► RELEASED      the work has ended, and the holder frees the grant
       │         │

@@ -1,6 +1,6 @@
 """Watches that resume from a zxid, and that carry the data of each change.
 
-    async with client.watch("/jobs", recursive=True, after=stored) as changes:
+    async with client.watch("/todo", recursive=True, after=stored) as changes:
         async for change_set in changes:                  # one for each transaction
             for event in change_set.events:
                 print(event.type, event.path, event.data)

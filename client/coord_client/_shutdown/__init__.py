@@ -1,10 +1,10 @@
 """The graceful shutdown of a client, called a *stop*: after a signal, and before the client is closed.
 
-The problem: a deployment must not cut off a job or a leader's step, must end within the platform's time limit, and must
-not hide an error. These plain designs fail:
+The problem: a deployment must not cut off the work on an item or a leader's step, must end within the platform's time
+limit, and must not hide an error. These plain designs fail:
 
 - *Cancel all work at the signal.* Leaders overlap, and steps are repeated.
-- *Give each lock's block a grace period.* Jobs that wait for another task's lock are cut off, and Ctrl-C takes 20 s.
+- *Give each lock's block a grace period.* An item that waits for another task's lock is cut off; Ctrl-C takes 20 s.
 - *Refuse all new grants, as a web server refuses new requests.* The client cannot tell where a request begins, so that
   drops requests in progress.
 - *Raise each error that the program is handling when it is interrupted.* A healthy service that pauses before a retry

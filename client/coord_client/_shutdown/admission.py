@@ -86,7 +86,7 @@ class Admission:
     # `run`, `take` and `once_per`.
 
     def admits_work(self) -> bool:
-        """Return whether the caller may begin a job or a role. During a stop, only another job may do that."""
+        """Return whether the caller may begin an item, a run or a role. In a stop, only the work on an item may."""
         return not self._grants.stop_reaches(GrantKind.ITEM, current_blocks())
 
     def refuse_work_after_shutdown(self, path: str) -> None:

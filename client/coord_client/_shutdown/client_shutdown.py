@@ -181,7 +181,9 @@ class ClientShutdown:
 
         with anyio.CancelScope(deadline=min(deadline, anyio.current_time() + self.max_shutdown_time)):
             while runner := self._find_runner_to_await(calling_runners):
-                if self.grants.stop_reaches(runner.kind, runner.outer_grants):  # the job around it may have ended since
+                if self.grants.stop_reaches(
+                    runner.kind, runner.outer_grants
+                ):  # the item around it may have ended since
                     runner.stop()
                 await runner.ended.wait()
             waits_for_blocks = self.signal_block is not None and not self.is_finished

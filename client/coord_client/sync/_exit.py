@@ -15,7 +15,7 @@ DAEMON_BLOCK_TIME: Final = 3.0  # seconds at the exit for the blocks of daemon t
 def finish_work(portal: Portal) -> None:
     """At the interpreter's exit, gracefully shut down the functions of `running`, and after a signal the blocks.
 
-    This precedes `Portal.stop`, because a block whose calls are refused may return although its job is unfinished.
+    This precedes `Portal.stop`, because a block whose calls are refused may return although its work is unfinished.
     """
     shutdowns = [scope.shutdown for scope in portal.scopes.copy() if scope.shutdown]
     with_runners = [shutdown for shutdown in shutdowns if shutdown.runners]
@@ -57,4 +57,4 @@ async def close_scopes(portal: Portal, exiting_thread: threading.Thread) -> None
         for scope in clients:
             await scope.closed.wait()
     for scope in portal.scopes:
-        scope.on_abandoned()  # a normal exit would consume the item of an unfinished job
+        scope.on_abandoned()  # a normal exit would consume an unfinished item

@@ -1,4 +1,4 @@
-"""The live part of `coord demo`: the servers, the workers, the leased znodes and the progress of the jobs."""
+"""The live part of `coord demo`: the servers, the workers, the leased znodes and the progress of the items."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
@@ -6,7 +6,7 @@ from typing import Any, Final, NamedTuple
 from rich.console import RenderableType
 
 from coord.cli.common.formatting import count
-from coord.cli.demo.jobs import Jobs
+from coord.cli.demo.items import Items
 from coord.cli.demo.lease_expiry import KEY, LOCK
 from coord.cli.demo.worker_pool import LEADER as LEADER_PATH
 from coord.cli.demo.worker_pool import Worker, WorkerPool, WorkerState
@@ -30,18 +30,18 @@ class Panel(NamedTuple):
     """Number of lines."""
 
 
-def render_panels(view: ClusterView, positions: Mapping[str, int], pool: WorkerPool, jobs: Jobs) -> Iterator[Panel]:
+def render_panels(view: ClusterView, positions: Mapping[str, int], pool: WorkerPool, items: Items) -> Iterator[Panel]:
     """Yield the panels from top to bottom. `positions` has each server's last known log position, by its address."""
     yield _frame("Servers", "each keeps a copy of the log of all changes", _list_servers(view, positions))
-    yield _frame("Workers", "all do jobs, and one leads while it renews its lease", _list_workers(view, pool))
+    yield _frame("Workers", "all take items, and one leads while it renews its lease", _list_workers(view, pool))
 
     leased = [row for row in view.rows if row.path in (LOCK, KEY) and row.holders]
     if leased:
         yield _frame("Lease", "a lock and a key that end with their lease", _list_leased(leased))
 
-    done, added = len(jobs.finishers), len(jobs.added)
+    done, added = len(items.finishers), len(items.added)
     bar = Bar(done / max(added, 1), f"{done} of {added} done".rjust(17), styles.LOCK)
-    columns: list[Column[Bar]] = [Column("", lambda _: "Jobs", 4, style=styles.TITLE), Column("", lambda bar: bar)]
+    columns: list[Column[Bar]] = [Column("", lambda _: "Items", 5, style=styles.TITLE), Column("", lambda bar: bar)]
     yield Panel(ScrollingTable(columns, [bar], has_headings=False), height=1)
 
 
@@ -92,7 +92,7 @@ def _list_workers(view: ClusterView, pool: WorkerPool) -> ScrollingTable[str]:
     columns: list[Column[str]] = [
         Column("", lambda name: name, 2),
         Column("", lambda name: _describe_state(pool.workers[name]), 8),
-        Column("", lambda name: pool.workers[name].job if pool.workers[name].is_busy else "", 8),
+        Column("", lambda name: pool.workers[name].item if pool.workers[name].is_busy else "", 9),
         Column("", lambda name: _describe_leader(leaders[name]) if name in leaders else "", 18),
         Column("", render_lease, min_screen_width=MIN_WIDTH_FOR_BARS),
     ]

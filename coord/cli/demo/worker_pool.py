@@ -18,7 +18,7 @@ from coord_client import Check, Client, Contender, NoNode, Set
 
 SESSION_TIMEOUT: Final = 3.0  # seconds; another worker is elected this long after a worker dies
 LINES_KEPT: Final = 20  # last lines of a worker's output that `WorkerEnded` shows; enough for a traceback
-JOBS: Final = "/pool/jobs"  # the layout of examples/worker_pool.py
+QUEUE: Final = "/pool/jobs"  # the layout of examples/worker_pool.py
 RESULTS: Final = "/pool/results"
 REPORT: Final = "/pool/report"
 LEADER: Final = "/pool/leader"
@@ -56,10 +56,10 @@ class Worker:
     """The known facts about one process of a worker."""
 
     state: WorkerState = WorkerState.STARTING
-    job: str = ""
-    """The latest job that the process has begun; "" before its first job."""
+    item: str = ""
+    """The latest item that the process has begun; "" before its first item."""
     is_busy: bool = False
-    """Whether the process has not yet reported that job as done."""
+    """Whether the process has not yet reported that item as done."""
 
 
 class WorkerPool:
@@ -75,9 +75,9 @@ class WorkerPool:
         self.token = 0
         """Fencing token of `leader`; 0 before the first election."""
         self.done = 0
-        """Number of jobs that the workers have reported as done."""
+        """Number of items that the workers have reported as done."""
         self.begun: Counter[str] = Counter()
-        """Number of times that a worker has begun each job."""
+        """Number of times that a worker has begun each item."""
         self._servers = servers
         self._listeners = listeners
         self._process_group = process_group
@@ -104,8 +104,8 @@ class WorkerPool:
     def resume(self, name: str) -> None:
         self._signal(name, signal.SIGCONT, WorkerState.RUNNING)
 
-    def count_repeated_jobs(self) -> int:
-        """Return the number of jobs that the workers have begun more than once."""
+    def count_repeated_items(self) -> int:
+        """Return the number of items that the workers have begun more than once."""
         return sum(count > 1 for count in self.begun.values())
 
     def _signal(self, name: str, number: signal.Signals, state: WorkerState) -> None:
@@ -129,9 +129,9 @@ class WorkerPool:
         match line.split():
             case [_, "has", "started"] if worker.state is WorkerState.STARTING:
                 worker.state = WorkerState.RUNNING
-            case [_, "begins", job]:
-                self.begun[job] += 1
-                worker.job = job
+            case [_, "begins", item]:
+                self.begun[item] += 1
+                worker.item = item
                 worker.is_busy = True
             case [_, "done", _]:
                 self.done += 1

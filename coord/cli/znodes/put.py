@@ -151,8 +151,8 @@ def put(
     \b
         coord put /app/mode fast                write or create
         coord put /app/mode slow --version 3    compare and set
-        coord put -p /app/jobs --if-absent      create an empty znode
-        coord put /app/jobs/job- --sequence     create /app/jobs/job-0000000000
+        coord put -p /app/todo --if-absent      create an empty znode
+        coord put /app/todo/task- --sequence    create /app/todo/task-0000000000
         coord put /app/alive ok --ttl 60        create or renew a znode that expires
         coord put /app/key -- "$KEY"            write a value that may begin with -
 

@@ -74,8 +74,8 @@ def list_items(
     """Count and list the items of a queue: first the held items and the dead letters, and then the waiting items.
 
     \b
-        coord queue list /jobs
-        coord queue list /jobs --state dead --json
+        coord queue list /mails
+        coord queue list /mails --state dead --json
 
     `age` is the time since the item was added, retried, or moved to the dead letters. `attempt` is the number of times
     that the item was taken. Long errors are truncated; --json has the full error, and the first 200 bytes of the data.
@@ -204,9 +204,9 @@ def retry(cluster: ClusterOptions, *, path: str, items: Sequence[str], dead: boo
     """Move dead letters or other items to the end of their queue. They are due at once, with their attempts reset.
 
     \b
-        coord queue retry /jobs --dead
-        coord queue retry /jobs item-100-0000000007
-        coord queue retry /jobs/dead/item-100-0000000007
+        coord queue retry /mails --dead
+        coord queue retry /mails item-100-0000000007
+        coord queue retry /mails/dead/item-100-0000000007
 
     An ITEM is the name or the path of an item. Exits with 1 if an item does not exist, or is held; the other items are
     still retried.
@@ -225,8 +225,8 @@ def drop(
     """Delete dead letters or other items. Asks for confirmation.
 
     \b
-        coord queue drop /jobs --dead
-        coord queue drop /jobs item-100-0000000007 --force
+        coord queue drop /mails --dead
+        coord queue drop /mails item-100-0000000007 --force
 
     An ITEM is the name or the path of an item. Exits with 1 if an item does not exist, or is held; the other items are
     still dropped.
@@ -294,7 +294,7 @@ def _settle(cluster: ClusterOptions, choice: _Choice, how: Settlement, *, force:
     else:
         click.echo(printable(f"{choice.queue}: {verb} {quantity(len(settled), 'item')}"))
         for name, holder in holders.items():
-            remedy = "restart that worker if its job hangs in a thread, which keeps running and keeps its locks"
+            remedy = "restart that worker if its work hangs in a thread, which keeps running and keeps its locks"
             click.echo(printable(f"{name}: taken away from {holder or 'a worker without a name'}; {remedy}"))
 
     # Explain each item that was not settled. With --dead, an item that has left the dead letters is not an error.

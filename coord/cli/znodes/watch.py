@@ -92,7 +92,7 @@ def watch(
 
     \b
         coord watch /config --initial -- sh -c 'cat > app.new && test -s app.new && mv app.new app.conf'
-        coord watch /jobs --recursive
+        coord watch /todo --recursive
 
     The znode does not have to exist. Without --recursive, COMMAND runs only for the znode itself, while printed lines
     also show the creation and deletion of its children. No change is missed, even if the watch has to move to another

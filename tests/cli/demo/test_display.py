@@ -73,8 +73,8 @@ async def test_panels_follow_the_whole_demo_in_a_small_window(tmp_path: Path) ->
     bar_lengths = [row.count("━") for row in rows]
     assert len(set(bar_lengths)) >= 3, failover
     assert bar_lengths[-1] < max(bar_lengths) / 2, failover
-    assert len(set(re.findall(r"w\d +working +(job-\d+)", failover))) > 3, "the other workers go on"
-    assert len(set(re.findall(r"Jobs .* (\d+) of \d+ done", failover))) > 1
+    assert len(set(re.findall(r"w\d +working +(item-\d+)", failover))) > 3, "the other workers go on"
+    assert len(set(re.findall(r"Items .* (\d+) of \d+ done", failover))) > 1
 
     outage = cut_between(output, "kill -9 server", "has caught up")
     killed_server = cut_between(outage, "server", ",")

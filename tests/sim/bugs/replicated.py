@@ -119,10 +119,10 @@ def job_of_a_raising_function_is_kept(patch: pytest.MonkeyPatch) -> None:
             try:
                 return function(draft)
             finally:
-                jobs.extend(operation for job in draft._jobs for operation in job.operations)
+                jobs.extend(operation for job in draft._items for operation in job.operations)
 
         attempt = _draft.run_attempt(remember, *arguments)
-        attempt.jobs = jobs
+        attempt.puts = jobs
         return attempt
 
     patch.setattr(_mapping, "run_attempt", keep_jobs)
@@ -135,7 +135,7 @@ def job_is_lost_in_a_shared_commit(patch: pytest.MonkeyPatch) -> None:
 
     def without_jobs(self: UpdateBatch, update: Update, attempt: Attempt) -> None:
         loses_jobs = self.writers and any(attempt.writes.values())
-        add_writer(self, update, replace(attempt, jobs=[]) if loses_jobs else attempt)
+        add_writer(self, update, replace(attempt, puts=[]) if loses_jobs else attempt)
 
     patch.setattr(UpdateBatch, "add_writer", without_jobs)
 

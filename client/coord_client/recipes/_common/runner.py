@@ -152,7 +152,7 @@ class Runner:
             self._scope.cancel()
             return
         for outer in self.outer_grants:
-            # A further grace period would outlast the job around this runner, or use up the outer work's cleanup time.
+            # A further grace period would outlast the item around this runner, or use up the outer work's cleanup time.
             if outer.covers(self.kind) or outer.life.is_cancelled_by_stop:
                 self.grant.life.stop(outer.life.grace_ends_at)
         self.grant.stop()

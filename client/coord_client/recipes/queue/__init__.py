@@ -1,6 +1,6 @@
 """A work queue whose consumers hold an item while they process it, so that no item is lost if a consumer dies.
 
-    queue = client.queue("/jobs")
+    queue = client.queue("/images")
     await queue.put(b"resize 7.jpg", priority=50)     # 0 is taken first, 999 last; returns the item's name
 
     async with queue.take() as item:                  # waits for an item that is free and due

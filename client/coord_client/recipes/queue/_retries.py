@@ -38,7 +38,7 @@ class RetryPolicy(NamedTuple):
     def choose_verdict(self, attempt: int, error: str, delay_ms: int | None = None) -> SettleDecision:
         """Decide what happens to an item after an unsuccessful attempt.
 
-        `error` is "" if the attempt raised nothing. `delay_ms` is the delay that the job asked for, if any.
+        `error` is "" if the attempt raised nothing. `delay_ms` is the delay that the consumer asked for, if any.
 
         >>> [RetryPolicy(4, 1000).choose_verdict(attempt, "KeyError")[:2] for attempt in (1, 2, 4)]
         [(<Settlement.RETRY: 1>, 0), (<Settlement.RESERVE: 5>, 1000), (<Settlement.TO_DEAD: 3>, 0)]

@@ -86,17 +86,17 @@ class Attempt:
     unchanged: Writes = field(default_factory=dict)
     """The assignments that need no write, because their records already have that data."""
 
-    jobs: list[Op | Extension] = field(default_factory=list)
+    puts: list[Op | Extension] = field(default_factory=list)
     """The operations that put items into queues."""
 
     result: Any = None
     error: Exception | None = None
 
     def fail(self, error: Exception) -> None:
-        """Discard the writes and the jobs, so that the update raises `error` and has no effect."""
+        """Discard the writes and the items, so that the update raises `error` and has no effect."""
         self.error = error
         self.writes = {}
-        self.jobs = []
+        self.puts = []
 
     def is_valid_in(self, view: RecordView) -> bool:
         """Return whether the function would see the same records in `view`, so that it need not run again."""
@@ -154,7 +154,7 @@ class Draft[V](CallbackArgument, MutableMapping[str, V]):
         """The keys whose records were deleted without being read. No new object can be a copy of such a record."""
         self._has_unknown_fields = False
         """Whether a record in `_decoded` has unknown fields."""
-        self._jobs: list[PendingItem] = []
+        self._items: list[PendingItem] = []
 
     def put[J](self, queue: AnyQueue[J], value: J, priority: int = DEFAULT_PRIORITY, *, delay: float = 0.0) -> None:
         """Add an item to a queue in the same transaction as this update, to trigger a side effect after the commit.
@@ -179,7 +179,7 @@ class Draft[V](CallbackArgument, MutableMapping[str, V]):
             raise ValueError(f"{producer.directory}: keep queues outside of the records' path")
         producer.require_room_for_claims()
 
-        self._jobs.append(PendingItem(producer, value, priority, delay, may_hold_record=self._has_unknown_fields))
+        self._items.append(PendingItem(producer, value, priority, delay, may_hold_record=self._has_unknown_fields))
 
     def drop_unknown_fields(self, key: str) -> None:
         """Allow this update to discard the fields of the record `key` that this release's class does not know.
@@ -293,7 +293,7 @@ class Draft[V](CallbackArgument, MutableMapping[str, V]):
         return data == strip_default_flags(stored) or self._type.decode(key, stored) == self._values[key]
 
     def _collect_writes(self) -> None:
-        """Store the changed records and the jobs in the attempt. Raises `InvalidRecord`."""
+        """Store the changed records and the items in the attempt. Raises `InvalidRecord`."""
         attempt = self._attempt
         read_records = self._decoded.copy()
         encoded: dict[str, bytes] = {}
@@ -315,10 +315,10 @@ class Draft[V](CallbackArgument, MutableMapping[str, V]):
 
         if self._has_unknown_fields:
             self._refuse_lost_fields(changes, read_records, sources)
-            self._complete_jobs(read_records, sources)
+            self._complete_items(read_records, sources)
         attempt.writes = changes
         attempt.unchanged = {key: data for key, data in writes.items() if key not in changes}
-        attempt.jobs = [operation for job in self._jobs for operation in job.operations]
+        attempt.puts = [operation for item in self._items for operation in item.operations]
 
     def _find_sources(self, read_records: dict[str, DecodedRecord]) -> dict[str, DecodedRecord]:
         """Return, by key, the stored record whose unknown fields belong to each object in the draft."""
@@ -368,8 +368,8 @@ class Draft[V](CallbackArgument, MutableMapping[str, V]):
             if unknown.top_level and (has_created_record or not all(map(unknown.has_same_top_level, inherited))):
                 raise unknown.build_error(key, min(unknown.top_level))
 
-    def _complete_jobs(self, read_records: dict[str, DecodedRecord], sources: dict[str, DecodedRecord]) -> None:
-        """Add the unknown fields to the records in the jobs. Raises `InvalidRecord` if a job could lose one."""
+    def _complete_items(self, read_records: dict[str, DecodedRecord], sources: dict[str, DecodedRecord]) -> None:
+        """Add the unknown fields to the records in the items. Raises `InvalidRecord` if an item could lose one."""
         by_identity = {id(record.value): record for record in read_records.values()}
         by_identity |= {id(self._values[key]): source for key, source in sources.items()}
         for identity, record in by_identity.items():
@@ -377,15 +377,15 @@ class Draft[V](CallbackArgument, MutableMapping[str, V]):
                 by_identity[identity] = record._replace(unknown=None)
 
         at_risk = [record for key, record in read_records.items() if record.unknown and key not in self._dropped]
-        for job in self._jobs:
-            job.refuse_copies(at_risk, by_identity)
-            job.add_unknown_fields(self._type, by_identity)
+        for item in self._items:
+            item.refuse_copies(at_risk, by_identity)
+            item.add_unknown_fields(self._type, by_identity)
 
 
 def run_attempt[V](
     function: Callable[[Draft[V]], Any], client: BaseClient, record_type: RecordType[V], view: RecordView
 ) -> Attempt:
-    """Call the function of an update with a new draft. An attempt with an error has no writes and no jobs."""
+    """Call the function of an update with a new draft. An attempt with an error has no writes and no items."""
     attempt = Attempt()
     draft = Draft(client, record_type, view, attempt)
     try:

@@ -31,7 +31,7 @@ class PendingItem:
         """The objects and collections in the value, each with its part of `_plain`."""
 
     def refuse_copies(self, records: Iterable[DecodedRecord], sources: Mapping[int, DecodedRecord]) -> None:
-        """Raise `InvalidRecord` if the job may hold a copy or a part of one of `records` without its unknown fields.
+        """Raise `InvalidRecord` if the item may hold a copy or a part of one of `records` without its unknown fields.
 
         `sources` maps the `id` of each object that the draft has as a record to the record that it comes from.
         """
@@ -47,7 +47,7 @@ class PendingItem:
                 raise unknown.build_error(record.key, min(unknown.nested.values()))
 
     def add_unknown_fields(self, record_type: RecordType[Any], sources: Mapping[int, DecodedRecord]) -> None:
-        """Give each record in the job its unknown fields. Raises `InvalidRecord`. See `refuse_copies` for `sources`."""
+        """Give the item's records their unknown fields. Raises `InvalidRecord`. See `refuse_copies` for `sources`."""
         added_names: set[str] = set()
         for part, plain in self._parts:
             source = sources.get(id(part))

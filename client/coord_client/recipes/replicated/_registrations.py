@@ -11,7 +11,7 @@ from coord_client.recipes.replicated._moment import Moment
 from coord_client.recipes.replicated._registration import Registration
 
 MAX_ENDED_KEYS: Final = 10_000
-"""Number of ended registrations that a replica remembers, in about 2 MB. A program may use a new key for each job."""
+"""Number of ended registrations that a replica remembers, in about 2 MB. A program may use a new key for each task."""
 
 
 class Registrations:

@@ -62,7 +62,7 @@ def _evaluate(listing: QuotaListing) -> Iterator[Finding]:
 
 def _report_nearly_full(use: QuotaUse) -> Finding:
     message = f"{use.path} uses {use.fullest}: at the limit, new znodes, items and locks are refused"
-    # The remedy does not suggest deleting anything, because dead letters may be valid jobs.
+    # The remedy does not suggest deleting anything, because dead letters may be valid items.
     remedy = (
         f"run `{use.raising_command()}` with the operator's profile; then `coord top` shows the queues with dead"
         " letters, and `coord queue list PATH` shows their errors"

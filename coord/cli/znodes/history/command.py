@@ -57,7 +57,7 @@ def history(
     \b
         coord history /locks/report --since 22:00
         coord history /shop --recursive --since 2h
-        coord history /jobs item-100-0000000007
+        coord history /mails item-100-0000000007
 
     For a lock or a similar recipe, the command lists the holders, how long each one waited, and why each hold ended.
     For other znodes, it lists the changes with their time, zxid and author, and with a diff for text. Values above
