@@ -28,7 +28,6 @@ from coord_protocol.queues import (
 )
 from coord_protocol.requests import OpCode
 
-_MAX_LIMIT: Final = 2**31 - 1
 _START: Final = ItemPosition(0, 0, 0, "")
 _NO_ITEMS: Final = ListItemsResponse(
     due=0, delayed=0, held=0, children=0, longest_due_ms=0, items=[], last=_START, has_more=False
@@ -99,11 +98,6 @@ async def read_queue(client: Client, path: str, limits: Mapping[Section, int]) -
 
     oldest_due_ms = queued.longest_due_ms if queued.due else None
     return QueueListing(counts, oldest_due_ms, list(items.values()))
-
-
-async def read_delayed_items(client: Client, directory: str) -> list[ItemInfo]:
-    """Return all delayed items of a directory, and none if it does not exist."""
-    return await _read_items(client, directory, ListedState.DELAYED, _MAX_LIMIT)
 
 
 async def _read_section(

@@ -89,7 +89,8 @@ def test_only_intact_voters_that_follow_the_leader_add_tolerance(
 ) -> None:
     diagnosis = diagnose(answers)
 
-    assert (diagnosis.leader, diagnosis.tolerated_failures) == (1, tolerated)
+    assert diagnosis.leader == 1
+    assert f"tolerates {tolerated or 'no'} further failure" in diagnosis.summary
     assert len(diagnosis.remedies) == bool(words)
     assert words in "".join(diagnosis.remedies)
 
