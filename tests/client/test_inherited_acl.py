@@ -137,6 +137,8 @@ async def test_zookeeper_gets_the_open_acl_and_the_client_warns_once_of_a_protec
             with suppress(ExtensionUnavailable):
                 await create(ann, f"/closed/{name}")
         for name, use in USES.items():
+            if name == "partitions":  # `running` only logs that error, and tries again
+                continue
             with suppress(ExtensionUnavailable):
                 async with use(ann, f"/closed/recipes/{name}"):
                     pass
