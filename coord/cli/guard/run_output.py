@@ -6,6 +6,7 @@ and a daemon can still write after the run and `coord cron` have ended, because 
 
 import errno
 import fcntl
+import io
 import os
 import re
 import select
@@ -13,6 +14,7 @@ import stat
 import threading
 import time
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 READ_BYTES: Final = 64 * 1024  # the capacity of a pipe
@@ -23,7 +25,7 @@ _PIECE: Final = re.compile(rb"(?s).{0,%d}\n|[^\n]*\n" % (select.PIPE_BUF - 1))
 
 
 class Relay(threading.Thread):
-    """Replaces the descriptors `streams`, which are the same file, by a pipe. The thread copies that pipe's lines."""
+    """Replaces the descriptors `streams`, which are the same file, by a pipe. The thread copies its lines."""
 
     def __init__(self, label: bytes, *streams: int) -> None:
         super().__init__()
@@ -32,23 +34,33 @@ class Relay(threading.Thread):
         self._output = os.dup(streams[0])
         self._written = self._waiting = self._lost = 0
         """Numbers of lines: written, read but not written yet, and refused by the output."""
-        self._rest = b""
-        """Beginning of a line whose end has not arrived."""
-        self._input, writer = os.pipe()
-        for stream in streams:
+        self._rests: dict[int, bytes] = {}
+        """For each pipe, the beginning of a line whose end has not arrived."""
+        self._open_pipe()
+
+    def _open_pipe(self) -> None:
+        reader, writer = os.pipe()
+        self._rests[reader] = b""
+        for stream in self.streams:
             os.dup2(writer, stream)
         os.close(writer)
 
+    def start(self) -> None:
+        """Call this after the command's fork. The guard gets a second pipe, which no flood can fill and block."""
+        self._open_pipe()
+        super().start()
+
     def restore(self) -> None:
-        """Give this process its streams back, so that only the command's processes keep the pipe open."""
+        """Give this process its streams back, so that only the command's processes keep a pipe open."""
         for stream in self.streams:
             os.dup2(self._output, stream)
 
     def has_writer(self) -> bool:
-        """Return whether a process keeps the pipe open. After the run and `restore`, that is a daemon."""
+        """Return whether a process keeps a pipe open. After the run and `restore`, that is a daemon."""
         hangups = select.poll()
-        hangups.register(self._input, select.POLLHUP)
-        return not hangups.poll(0)
+        for pipe in self._rests:
+            hangups.register(pipe, select.POLLHUP)
+        return len(hangups.poll(0)) < len(self._rests)
 
     def drain(self, stall_timeout: float) -> None:
         """Wait until all lines are written, or until the reader takes none in this time. Never wait for a daemon."""
@@ -61,22 +73,27 @@ class Relay(threading.Thread):
         """Discard what `drain` has left, and return the number of lost lines. The lines of a daemon keep waiting."""
         if self.has_writer():
             return self._lost
-        rest = self._rest + b"".join(iter(lambda: os.read(self._input, READ_BYTES), b""))
-        return self._lost + self._waiting + rest.count(b"\n") + (rest[-1:] not in (b"", b"\n"))
+        rests = [rest + b"".join(iter(partial(os.read, pipe, READ_BYTES), b"")) for pipe, rest in self._rests.items()]
+        return self._lost + self._waiting + sum(len(io.BytesIO(rest).readlines()) for rest in rests)
 
     def run(self) -> None:
-        # A line break takes the place of the pipe's end, and of the rest of a line that is too long.
-        while (data := os.read(self._input, READ_BYTES)) or self._rest:
-            if not data or (len(self._rest) >= MAX_LINE_BYTES and not data.startswith(b"\n")):
-                data = b"\n" + data
-            lines, end, self._rest = (self._rest + data).rpartition(b"\n")
-            if end:
-                self._waiting = lines.count(end) + 1
-                self._lock(fcntl.LOCK_EX)
-                with suppress(OSError):  # a broken log must not fail the job
-                    self._write(self._label + lines.replace(end, end + self._label) + end)
-                self._lock(fcntl.LOCK_UN)
-                self._lost, self._waiting = self._lost + self._waiting, 0
+        pipes = list(self._rests)
+        while pipes:
+            for pipe in select.select(pipes, (), ())[0]:
+                if not (data := os.read(pipe, READ_BYTES)):
+                    pipes.remove(pipe)
+                # A line break takes the place of the pipe's end, and of the rest of a line that is too long.
+                rest = self._rests[pipe]
+                if rest and (not data or (len(rest) >= MAX_LINE_BYTES and not data.startswith(b"\n"))):
+                    data = b"\n" + data
+                lines, end, self._rests[pipe] = (rest + data).rpartition(b"\n")
+                if end:
+                    self._waiting = lines.count(end) + 1
+                    self._lock(fcntl.LOCK_EX)
+                    with suppress(OSError):  # a broken log must not fail the job
+                        self._write(self._label + lines.replace(end, end + self._label) + end)
+                    self._lock(fcntl.LOCK_UN)
+                    self._lost, self._waiting = self._lost + self._waiting, 0
 
     def _lock(self, operation: int) -> None:
         """Keep other runs from writing into a long line. Only a pipe or a socket splits a write."""

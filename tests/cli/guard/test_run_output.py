@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from coord.cli.common.exit_codes import ExitCode
 from coord.cli.guard import guard_source
 from coord.cli.guard.background_guards import BackgroundGuards
 from coord.cli.guard.guard_source import GuardRequest
@@ -37,10 +38,10 @@ def start(stack: ExitStack) -> StartRelay:
     def start_relay(output: int) -> tuple[Relay, int]:
         stream = os.dup(output)
         relay = Relay(b"/job: ", stream)
-        for descriptor in stream, relay._input, relay._output:
-            stack.callback(os.close, descriptor)
         relay.daemon = True
         relay.start()
+        for descriptor in stream, *relay._rests, relay._output:
+            stack.callback(os.close, descriptor)
         return relay, stream
 
     return start_relay
@@ -199,12 +200,19 @@ def test_stalled_stdout_releases_the_outcome_before_it_loses_lines(
     assert messages == [b"drained\n", b"lost 0\n"]
 
 
-def run_in_guard(script: str, stdout: int, stderr: int, on_drained: Callable[[], None]) -> tuple[int, int]:
+def run_in_guard(
+    script: str,
+    stdout: int,
+    stderr: int,
+    on_drained: Callable[[], None] = lambda: None,
+    on_ended: Callable[[], None] = lambda: None,
+) -> tuple[int, int]:
     """Run a script while coord has these streams. Return its exit code, and the number of lost lines."""
 
     async def run(guards: BackgroundGuards) -> tuple[int, int]:
         guarded = await guards.start_guard(GuardRequest("/job: ", ["sh", "-c", script], "", "/"))
-        ended = await guarded.run({}, lambda: WAIT_TIMEOUT, kill_after=1, margin=1)
+        ended = await guarded.run({}, lambda: WAIT_TIMEOUT, kill_after=0.5, margin=1)
+        on_ended()
         return ended.exit_code, await guarded.hang_up(on_drained)
 
     with ExitStack() as stack:
@@ -242,13 +250,28 @@ def test_guard_reports_after_the_last_line_and_counts_lost_ones(full_pipe: tuple
 
 
 @pytest.mark.e2e
+@pytest.mark.parametrize("script", ["printf half; tail -f /dev/null &", "while echo a line; do :; done &"])
+def test_message_of_the_guard_gets_a_line_whatever_the_command_writes(full_pipe: tuple[int, int], script: str) -> None:
+    reader, writer = full_pipe
+    read: list[bytes] = []
+    thread = threading.Thread(target=lambda: read.append(read_until(reader, b"the end")), daemon=True)
+
+    assert run_in_guard(script, writer, writer, on_ended=thread.start) == (ExitCode.CUT_OFF, 0)
+
+    os.set_blocking(writer, True)
+    os.write(writer, b"the end")
+    thread.join(WAIT_TIMEOUT)
+    assert any(line.startswith(b"/job: coord: ") for line in read[0].splitlines())
+
+
+@pytest.mark.e2e
 def test_guard_keeps_the_order_of_one_log_and_stays_for_a_daemon(log: int, tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "go")
     daemon = f"import os; os.setsid(); os.fork() or print(open('{tmp_path}/go').read())"
     lines = "for n in 1 3 5 7; do echo $n; echo $((n + 1)) >&2; done"
     script = f'{lines}; {sys.executable} -IS -c "{daemon}"; exit'
 
-    assert run_in_guard(script, log, log, lambda: None) == (0, 0)
+    assert run_in_guard(script, log, log) == (0, 0)
     (tmp_path / "go").write_text("9")
 
     wait_until(lambda: b"9" in (tmp_path / "log").read_bytes())
