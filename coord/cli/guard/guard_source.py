@@ -95,9 +95,8 @@ def _finish_output(link: socket.socket, relays: list[Relay]) -> None:
         link.sendall(b"drained\n")
     for relay in relays:
         relay.drain(0 if 2 in relay.streams else STALL_TIMEOUT)
-
-    kept = [relay for relay in relays if relay.has_writer()]
     with link, suppress(OSError):
         link.sendall(f"lost {sum(relay.give_up() for relay in relays)}\n".encode())
-    for relay in kept:
-        relay.join()
+    for relay in relays:
+        if relay.has_daemon:
+            relay.join()

@@ -17,11 +17,13 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from coord.platform.unix_tool import write_all
+
 READ_BYTES: Final = 64 * 1024  # the capacity of a pipe
 MAX_LINE_BYTES: Final = 1024 * 1024  # a line is broken once this much of it waits for its end
 LOCK_RETRY_DELAY: Final = 0.01  # seconds; the kernel takes two guards that each wait in one thread for a deadlock
 _PIECE: Final = re.compile(rb"(?s).{0,%d}\n|[^\n]*\n" % (select.PIPE_BUF - 1))
-"""As many lines as a pipe takes in one piece, so that no line of coord's own log splits one; or one longer line."""
+"""As many lines as a pipe takes in one piece, so that even a writer without the lock splits none; or one longer line."""
 
 
 class Relay(threading.Thread):
@@ -32,8 +34,11 @@ class Relay(threading.Thread):
         self.streams = streams
         self._label = label
         self._output = os.dup(streams[0])
-        self._written = self._waiting = self._lost = 0
-        """Numbers of lines: written, read but not written yet, and refused by the output."""
+        self.has_daemon = False
+        """Whether a process has kept a pipe open at `restore`."""
+        self._writes = 0
+        self._waiting = self._lost = 0
+        """Numbers of lines: read but not written yet, and refused by the output."""
         self._rests: dict[int, bytes] = {}
         """For each pipe, the beginning of a line whose end has not arrived."""
         self._open_pipe()
@@ -51,27 +56,24 @@ class Relay(threading.Thread):
         super().start()
 
     def restore(self) -> None:
-        """Give this process its streams back, so that only the command's processes keep a pipe open."""
+        """Give this process its streams back after the run, so that only a daemon can keep a pipe open."""
         for stream in self.streams:
             os.dup2(self._output, stream)
-
-    def has_writer(self) -> bool:
-        """Return whether a process keeps a pipe open. After the run and `restore`, that is a daemon."""
         hangups = select.poll()
         for pipe in self._rests:
             hangups.register(pipe, select.POLLHUP)
-        return len(hangups.poll(0)) < len(self._rests)
+        self.has_daemon = len(hangups.poll(0)) < len(self._rests)
 
     def drain(self, stall_timeout: float) -> None:
         """Wait until all lines are written, or until the reader takes none in this time. Never wait for a daemon."""
-        written = None
-        while self.is_alive() and written != self._written and not self.has_writer():
-            written = self._written
+        writes = None
+        while self.is_alive() and writes != self._writes and not self.has_daemon:
+            writes = self._writes
             self.join(stall_timeout)
 
     def give_up(self) -> int:
         """Discard what `drain` has left, and return the number of lost lines. The lines of a daemon keep waiting."""
-        if self.has_writer():
+        if self.has_daemon:
             return self._lost
         rests = [rest + b"".join(iter(partial(os.read, pipe, READ_BYTES), b"")) for pipe, rest in self._rests.items()]
         return self._lost + self._waiting + sum(len(io.BytesIO(rest).readlines()) for rest in rests)
@@ -88,31 +90,37 @@ class Relay(threading.Thread):
                     data = b"\n" + data
                 lines, end, self._rests[pipe] = (rest + data).rpartition(b"\n")
                 if end:
-                    self._waiting = lines.count(end) + 1
-                    self._lock(fcntl.LOCK_EX)
-                    with suppress(OSError):  # a broken log must not fail the job
-                        self._write(self._label + lines.replace(end, end + self._label) + end)
-                    self._lock(fcntl.LOCK_UN)
-                    self._lost, self._waiting = self._lost + self._waiting, 0
-
-    def _lock(self, operation: int) -> None:
-        """Keep other runs from writing into a long line. Only a pipe or a socket splits a write."""
-        while stat.S_IFMT(os.fstat(self._output).st_mode) in (stat.S_IFIFO, stat.S_IFSOCK):
-            try:
-                fcntl.lockf(self._output, operation)
-                return
-            except OSError as error:
-                if error.errno != errno.EDEADLK:  # only Linux can lock these files
-                    return
-                time.sleep(LOCK_RETRY_DELAY)
+                    self._write(self._label + lines.replace(end, end + self._label) + end)
 
     def _write(self, lines: bytes) -> None:
-        for piece in _PIECE.findall(lines):
-            rest, count = piece, piece.count(b"\n")
-            while rest:
-                try:
-                    rest = rest[os.write(self._output, rest) :]
-                except BlockingIOError:  # another process that shares the file has made it non-blocking
-                    select.select((), [self._output], ())
-            self._written += count
-            self._waiting -= count
+        self._waiting = lines.count(b"\n")
+        with suppress(OSError):  # a broken log must not fail the job
+            for piece in _PIECE.findall(lines):
+                write_whole(self._output, piece)
+                self._waiting -= piece.count(b"\n")
+                self._writes += 1
+        self._lost, self._waiting = self._lost + self._waiting, 0
+
+
+def write_whole(file: int, lines: bytes) -> None:
+    """Write lines into which neither another run nor coord's log can write. Only a pipe or a socket splits a write."""
+    if stat.S_IFMT(os.fstat(file).st_mode) not in (stat.S_IFIFO, stat.S_IFSOCK):
+        return write_all(file, lines)
+
+    # The next writer waits with the lock of byte 1, so a flood cannot take the lock of byte 0 again before it.
+    for operation, byte in (fcntl.LOCK_EX, 1), (fcntl.LOCK_EX, 0), (fcntl.LOCK_UN, 1):
+        _lock(file, operation, byte)
+    try:
+        write_all(file, lines)
+    finally:
+        _lock(file, fcntl.LOCK_UN, 0)
+
+
+def _lock(file: int, operation: int, byte: int) -> None:
+    while True:
+        try:
+            return fcntl.lockf(file, operation, 1, byte)
+        except OSError as error:
+            if error.errno != errno.EDEADLK:  # only Linux can lock these files
+                return
+            time.sleep(LOCK_RETRY_DELAY)

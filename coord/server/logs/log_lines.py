@@ -10,15 +10,15 @@ reported.
 
 import json
 import logging
-import os
-import select
 import sys
 import threading
 from collections import Counter, deque
+from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Final
 
+from coord.platform.unix_tool import write_all
 from coord_protocol.printable import printable
 
 MAX_CHARACTERS: Final = 2000  # per line; the server's longest text has 400, without values from clients
@@ -54,9 +54,10 @@ class LineWriter(logging.Handler):
     a crash normally loses no line.
     """
 
-    def __init__(self, file: int) -> None:
+    def __init__(self, file: int, write: Callable[[int, bytes], None] = write_all) -> None:
         super().__init__()
         self._file = file
+        self._write = write
         self._lines: deque[str] = deque()
         self._changed = threading.Condition()
         self._lost = 0
@@ -91,11 +92,7 @@ class LineWriter(logging.Handler):
             # process ends.
             data = f"{self._lines[0]}\n".encode(errors="backslashreplace")
             with suppress(OSError):  # a failure of stderr cannot be reported anywhere
-                while data:
-                    try:
-                        data = data[os.write(self._file, data) :]
-                    except BlockingIOError:  # another process that shares the file has made it non-blocking
-                        select.select([], [self._file], [])
+                self._write(self._file, data)
 
             # The line leaves the queue only now, because `emit` and `flush` take an empty queue to mean "written".
             with self._changed:

@@ -1,6 +1,8 @@
 """The relay of a run's output, and the guard that reports on it."""
 
 import os
+import re
+import select
 import signal
 import socket
 import subprocess
@@ -70,6 +72,12 @@ def read_until(reader: int, end: bytes) -> bytes:
     while not data.endswith(end):
         data += os.read(reader, READ_BYTES)
     return data.lstrip(b"\0")
+
+
+def read_locks(file: int) -> str:
+    """Return the kernel's list of this file's locks. `->` marks a process that waits."""
+    lines = Path("/proc/locks").read_text().splitlines(keepends=True)
+    return "".join(line for line in lines if f":{os.fstat(file).st_ino} " in line)
 
 
 def finish(relay: Relay, stall_timeout: float = WAIT_TIMEOUT) -> int:
@@ -159,6 +167,67 @@ def test_long_line_keeps_other_runs_out_until_its_end(start: StartRelay, full_pi
     assert finish(relay) == 0
 
 
+def test_daemon_that_ends_just_after_the_run_loses_no_line(start: StartRelay, full_pipe: tuple[int, int]) -> None:
+    relay, stream = start(full_pipe[1])
+    daemon = os.dup(stream)
+    relay.restore()
+    relay.drain(WAIT_TIMEOUT)
+    os.write(daemon, b"later\n")
+    os.close(daemon)
+
+    lost = relay.give_up()
+
+    assert lost == 0
+    assert read_until(full_pipe[0], b"\n") == b"/job: later\n"
+    relay.join(WAIT_TIMEOUT)
+
+
+@pytest.mark.needs_linux("the lock of a pipe")
+def test_log_of_coord_waits_for_the_end_of_a_long_line(start: StartRelay, full_pipe: tuple[int, int]) -> None:
+    log_a_line = """if True:
+        import sys
+        from coord.cli.jobs.cron.queued_stderr import queuing_stderr
+        with queuing_stderr():
+            print("the log", file=sys.stderr)
+            print(flush=True)
+            sys.stdin.read()"""
+    reader, writer = full_pipe
+    relay, stream = start(writer)
+    os.write(stream, b"x" * 200_000 + b"\n")
+    data = b""
+    while b"x" not in data:
+        data += os.read(reader, 4096)
+
+    pipe = subprocess.PIPE
+    with subprocess.Popen([sys.executable, "-c", log_a_line], stdin=pipe, stdout=pipe, stderr=writer) as process:
+        assert process.stdout is not None
+        process.stdout.readline()
+        while data.count(b"\n") < 2:
+            data += os.read(reader, 4096)
+            time.sleep(0.001)  # both writers get their chance
+
+    assert [len(line) for line in data.lstrip(b"\0").splitlines()] == [200_006, 7]
+    assert finish(relay) == 0
+
+
+@pytest.mark.needs_linux("the lock of a pipe")
+def test_flood_lets_a_waiting_run_write_next(start: StartRelay, full_pipe: tuple[int, int]) -> None:
+    write = "from coord.cli.guard.run_output import write_whole; write_whole(1, b'other\\n')"
+    reader, writer = full_pipe
+    relay, stream = start(writer)
+    os.write(stream, b"y\n" * 2000)  # four pieces, with their labels
+    wait_until(lambda: f" {os.getpid()} " in read_locks(writer))
+
+    with subprocess.Popen([sys.executable, "-c", write], stdout=writer) as process:
+        wait_until(lambda: re.search(rf"->.* {process.pid} ", read_locks(writer)))
+        data = b""
+        while data.count(b"\n") < 2001:
+            data += os.read(reader, READ_BYTES)
+
+    assert data.lstrip(b"\0").index(b"other") <= select.PIPE_BUF
+    assert finish(relay) == 0
+
+
 def test_drain_waits_as_long_as_the_reader_takes_lines(start: StartRelay, log: int) -> None:
     relay, stream = start(log)
     os.write(stream, b"a line\n")
@@ -167,7 +236,7 @@ def test_drain_waits_as_long_as_the_reader_takes_lines(start: StartRelay, log: i
 
     def take_a_line_twice(timeout: float) -> None:
         waits.append(timeout)
-        relay._written += len(waits) <= 2
+        relay._writes += len(waits) <= 2
 
     relay.is_alive, relay.join = lambda: True, take_a_line_twice  # type: ignore[method-assign, assignment]
     relay.drain(30)

@@ -233,7 +233,6 @@ def test_one_log_has_both_streams_in_order_and_then_the_outcome(start: Start, se
 @pytest.mark.needs_linux("the lock of a pipe")
 def test_long_lines_of_overlapping_runs_stay_whole_in_both_pipes(start: Start, servers: str, tmp_path: Path) -> None:
     def read_slowly(name: str) -> list[bytes]:
-        """Return the runs' lines. coord's own log may interrupt one, so this stops before any run ends."""
         with (tmp_path / name).open("rb", buffering=4096) as file:
             lines = []
             for line in islice((line for line in file if len(line) > 1000), 150):

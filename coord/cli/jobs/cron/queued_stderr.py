@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, redirect_stderr
 from typing import Any
 
+from coord.cli.guard.run_output import write_whole
 from coord.server.logs.log_lines import LineWriter
 
 
@@ -31,7 +32,7 @@ class _Lines(io.RawIOBase):
 @contextmanager
 def queuing_stderr() -> Iterator[None]:
     """Let a thread write the lines of `sys.stderr`. If too many lines wait, further ones are only counted."""
-    writer = LineWriter(2)
+    writer = LineWriter(2, write_whole)
     stream: Any = _Lines(writer)
     try:
         with redirect_stderr(io.TextIOWrapper(stream, "utf-8", "backslashreplace", line_buffering=True)):
