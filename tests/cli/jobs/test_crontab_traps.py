@@ -32,7 +32,7 @@ def warn(command: str, shell: str = "sh", options: str = "", variable: str = "A=
         ("true &>>'a b'; true &>c", "true >>'a b' 2>&1; true >c 2>&1"),
         ("true > log 2>&1 &", "true > log 2>&1"),
         ("true & # later", "true # later"),
-        ("true & false # both", "true & false; wait # both"),
+        ("true & false # both", "true & false && wait # both"),
         ("echo https://example.com/?a=1&b=2&c=3", r"echo https://example.com/?a=1\&b=2\&c=3"),
         ("echo a\xa0b '\xa0'", "echo a b '\xa0'"),
         ("true %F &> log &", r"true \%F > log 2>&1"),
@@ -48,7 +48,16 @@ def test_trap_is_shown_with_a_line_that_has_none(wrong: str, right: str) -> None
 
 
 @pytest.mark.parametrize(
-    "pipeline", ["false | true", "true 2>&1|true", "echo a | false | true", "true || false | true"]
+    "pipeline",
+    [
+        "false | true",
+        "true 2>&1|true",
+        "echo a | false | true",
+        "echo a || false | true",
+        "(false | grep -v a)",
+        "false --yes | true",
+        """test "$(true ")")" "it's" && [[ $A ]] && false | true""",
+    ],
 )
 @pytest.mark.parametrize("shell", ["sh", "bash"])
 def test_pipeline_gets_pipefail_and_a_shell_that_has_it(pipeline: str, shell: str) -> None:
@@ -74,6 +83,15 @@ def test_program_of_the_working_directory_is_shown_with_that_directory() -> None
         "true & true & wait",
         "bin/job $(true | true) $((1 | 2))",
         "echo text | bin/job",
+        "cd /srv && /bin/echo text | bin/job; printf text | bin/job",
+        "/usr/bin/yes | bin/job",
+        "bin/job | grep -Eq worker || bin/job",
+        "bin/job | sort | head -1",
+        "bin/job | tee log; exit ${PIPESTATUS[0]}",
+        r"dir=$({ true || true; } | sed 's/\(.*)$/\1/' | tail -1); bin/job $(true $(true) | true)",
+        """bin/job "$(grep "a|b" file)" "it's" 'a|b\\' """,
+        r"[ $(( $(date +\%V) & 1 )) = 0 ] && (( 1 | 2 )) && [[ $A =~ (1|3) ]] && bin/job",
+        "bin/job # takes 100% of a core",
         "case $A in 1|2) true;; esac",
         "/usr/bin/setsid sleep 1 &",
         "./bin/job",

@@ -4,11 +4,17 @@ import os
 import re
 import shlex
 from collections.abc import Mapping
+from functools import lru_cache
 from typing import Final
 
 from coord.cli.jobs.cron.crontab_commands import split_input
 
-_QUOTED: Final = re.compile(r"""\\.|'[^']*'|"(?:\\.|[^"\\])*"|`[^`]*`|\$\(+[^()]*\)+|(?P<comment>(?<!\S)#.*)""")
+_TOKEN: Final = re.compile(r"""\\.|'[^']*'|`[^`]*`|\$\(|\[\[ | \]\]|(?P<comment>(?<!\S)#.*)|[\w/.-]+|.""")
+_TOKEN_IN_STRING: Final = re.compile(r"\\.|`[^`]*`|\$\(|.")
+_CLOSERS: Final = {'"': '"', "$(": ")", "(": ")", "[[ ": " ]]"}
+_PIPE: Final = r"(?<![|>])\|(?!\|)"
+_NO_PIPEFAIL: Final = r"\bcase\b|(?<![\w=-])yes\b[^;&|]*\||\|\s*(head\b|grep\s[^;&|]*(?<=\s)-\w*q)"
+"""`case` has `|` in its patterns. With the others, a stage ends by SIGPIPE, so pipefail would fail a good run."""
 _BACKGROUND: Final = r"(?<![&|<>;])&(?![&>])"
 
 
@@ -19,7 +25,7 @@ def find_trap(
     line = _Command(re.sub(r"\\([%\\])", r"\1", text))
     is_dash = os.path.basename(os.path.realpath(variables["SHELL"])) == "dash"
     shell = ""
-    if line.text != split_input(text)[0]:
+    if _mask(line.text).rstrip() != _mask(split_input(text)[0]).rstrip():
         line.reasons.append("the command ends at the first `%`, and the rest is its input")
     line.repair(r"[\xa0\u202f]", " ", "the shell does not split words at a no-break space")
     if is_dash:
@@ -29,13 +35,13 @@ def find_trap(
         line.repair(r"(?<=\w)&(?=\w+=)", r"\&", "the `&` in a URL ends the command")
         reason = "`&` hides a failure, and coord cuts off what is left running, unless `setsid -f` starts it"
         line.repair(rf"\s*{_BACKGROUND}(?=\s*$)", "", reason)
-        line.repair(rf"({_BACKGROUND}.*[^\s;]);?", "{}; wait", reason)
+        line.repair(rf"({_BACKGROUND}.*[^\s;]);?", "{} && wait", reason)
 
-    # A first `echo` cannot fail, and `case` has `|` in its patterns.
-    if "pipefail" not in line.text + variables.get("SHELLOPTS", "") and not line.has(r"^echo [^|]*\|[^|]*$|\bcase\b"):
-        reason = "a failure before `|` counts as a success"
-        if line.repair(r"^(?=.*(?<![|>])\|(?!\|))", "set -o pipefail; ", reason) and is_dash:
-            shell = "`SHELL=/bin/bash` at the top, and "
+    stages = re.sub(rf"\b(echo|printf)\s[^;&|]*{_PIPE}", "", _mask(line.text))  # these two cannot fail
+    is_handled = re.search("pipefail|PIPESTATUS", line.text + variables.get("SHELLOPTS", ""))
+    if re.search(_PIPE, stages) and not is_handled and not line.has(_NO_PIPEFAIL):
+        line.repair("^", "set -o pipefail; ", "a failure before `|` counts as a success")
+        shell = "`SHELL=/bin/bash` at the top, and " if is_dash else ""
 
     program = re.match(r"[\w.-]+/[\w./-]+(?![^\s;&|<>])", text)
     if program and not os.path.exists(os.path.join(directory, program[0])):
@@ -55,16 +61,34 @@ class _Command:
         self.reasons: list[str] = []
 
     def has(self, pattern: str) -> bool:
-        return re.search(pattern, self._mask()) is not None
+        return re.search(pattern, _mask(self.text)) is not None
 
-    def repair(self, pattern: str, replacement: str, reason: str) -> bool:
-        """Replace each match, and return whether there was one. `{}` stands for the pattern's group."""
-        matches = list(re.finditer(pattern, self._mask()))
-        for match in reversed(matches):
+    def repair(self, pattern: str, replacement: str, reason: str) -> None:
+        """Replace each match. `{}` stands for the pattern's group."""
+        for match in reversed(list(re.finditer(pattern, _mask(self.text)))):
             group = self.text[slice(*match.span(match.lastindex or 0))]
             self.text = self.text[: match.start()] + replacement.format(group) + self.text[match.end() :]
             self.reasons.append(reason)
-        return bool(matches)
 
-    def _mask(self) -> str:
-        return _QUOTED.sub(lambda part: (" " if part["comment"] else "_") * len(part[0]), self.text)
+
+@lru_cache(maxsize=1)  # most lines need no repair, so all patterns see the same text
+def _mask(text: str) -> str:
+    """Return the text with blanks for its comment, and `_` for each part in which `&` and `|` concern no other part.
+
+    >>> _mask('(a "$(b ")")" | c $(($(d) & 1))) # e')
+    '(a __________ | c _____________)    '
+    """
+    mask = ""
+    closers: list[str] = []
+    while token := (_TOKEN_IN_STRING if closers[-1:] == ['"'] else _TOKEN).match(text, len(mask)):
+        word, was_inside = token[0], bool(closers)
+        is_plain_parenthesis = word == "(" and (closers[-1] == '"' if closers else not text.startswith("((", len(mask)))
+        if closers[-1:] == [word]:
+            closers.pop()
+        elif word in _CLOSERS and not is_plain_parenthesis:
+            closers.append(_CLOSERS[word])
+
+        if was_inside or closers or word[0] in "\\'`":
+            word = "_" * len(word)
+        mask += " " * len(word) if token.lastgroup else word
+    return mask
