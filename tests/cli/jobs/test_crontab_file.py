@@ -71,6 +71,18 @@ def test_file_without_a_final_line_break_needs_a_start_or_a_signal(file: Crontab
     assert CrontabFile(path).load().jobs["/job"].command == "echo cut"
 
 
+def test_pipe_is_not_missed_after_it_was_read() -> None:
+    reader, writer = os.pipe()
+    os.write(writer, JOB.format("piped").encode())
+    os.close(writer)
+    with open(reader, "rb"):
+        file = CrontabFile(Path(f"/dev/fd/{reader}"))
+        assert file.load().jobs["/job"].command == "echo piped"
+
+        assert reload(file, 3) == [None, None, None]
+        assert reload(file, is_forced=True) == ["refused"]
+
+
 @pytest.mark.parametrize("state", ["empty", "wrong", "binary", "missing", "pipe"])
 def test_bad_file_is_refused_once_and_its_repair_applies(file: CrontabFile, path: Path, state: str) -> None:
     path.unlink()

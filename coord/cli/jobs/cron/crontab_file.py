@@ -10,6 +10,7 @@ from coord_protocol.printable import printable
 from coord_protocol.text_files import NotUtf8, read_text
 
 MAX_FILE_BYTES: Final = 1024 * 1024
+_NO_FILE: Final = "", "it is missing, or no regular file"
 
 
 class CrontabFile:
@@ -24,12 +25,15 @@ class CrontabFile:
     def load(self) -> Crontab:
         """Read the file for the first time. It may be a pipe."""
         self._latest = self._read()
-        return self._judge()
+        crontab = self._judge()
+        if not os.path.isfile(self._path):  # a pipe is not read again, and that is no change
+            self._judged = _NO_FILE
+        return crontab
 
     def reload(self, *, is_forced: bool) -> Crontab | None:
         """Read the file again. Return None unless two readings agree on a new text, or the reload is forced."""
         previous = self._latest
-        self._latest = self._read() if os.path.isfile(self._path) else ("", "it is missing, or no regular file")
+        self._latest = self._read() if os.path.isfile(self._path) else _NO_FILE
         if not is_forced and (self._latest != previous or self._latest == self._judged):
             return None
         return self._judge(may_be_cut=not is_forced)
