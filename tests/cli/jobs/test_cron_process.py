@@ -300,6 +300,27 @@ async def test_repeated_error_is_logged_once(host: Host, monkeypatch: pytest.Mon
         assert host.count("no run") == 2
 
 
+async def test_error_that_returns_after_a_run_is_logged_again(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Two attempts fail at once, and the third one fails after it has had a run."""
+    run = PeriodicJob.run
+    durations = [0, 0, 60]
+
+    async def fail(periodic_job: PeriodicJob[Any], work: Any) -> None:
+        record_use(periodic_job)
+        if duration := durations.pop(0) if durations else 1000:
+            with trio.move_on_after(duration):
+                await run(periodic_job, work)
+        raise QuotaExceeded("/a")
+
+    monkeypatch.setattr(PeriodicJob, "run", fail)
+    async with coord.simulated(servers=1, start=START) as world, host.serving(world, job("/a")):
+        await trio.sleep(75)
+        assert host.finished
+        assert host.count("no run") == 1
+        await trio.sleep(10)
+        assert host.count("no run") == 2
+
+
 @pytest.mark.parametrize(
     ("owner", "name"),
     [(CrontabFile, "reload"), (cron_scheduler, "extend_max_hold"), (Host, "start_guard"), (cron_scheduler, "announce")],
@@ -350,6 +371,27 @@ async def test_failed_task_of_the_client_does_not_wait_for_the_longest_run(host:
                 await trio.sleep_forever()
 
     assert (host.count("stopping"), host.count("interrupted")) == (1, 1)
+
+
+@pytest.mark.e2e
+def test_only_coord_gets_a_higher_limit_of_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    resource = pytest.importorskip("resource")
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    soft = min(limits[0], 1024) - 1
+
+    async def serve(_options: object, _file: object, _grace_period: float, guards: BackgroundGuards) -> int:
+        guarded = await guards.start_guard(GuardRequest("", ["sh", "-c", "ulimit -n > limit"], "", str(tmp_path)))
+        await guarded.run({}, lambda: 1000, kill_after=1, margin=1)
+        return await guarded.hang_up(lambda: None)
+
+    monkeypatch.setattr(cron, "_serve", serve)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (soft, limits[1]))
+    try:
+        with pytest.raises(SystemExit, match="0"):
+            cron.cron.main(["crontab", "--servers=unused:1"])
+        assert int((tmp_path / "limit").read_text()) == soft < resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, limits)
 
 
 def test_session_is_a_minute_by_default() -> None:

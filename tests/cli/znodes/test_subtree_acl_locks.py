@@ -37,6 +37,24 @@ async def test_paths_of_released_locks_vanish_and_all_else_gets_the_acl() -> Non
                 assert tuple((await client.get_acl(path))[0]) == NEW
 
 
+async def test_automatic_parents_that_hold_a_value_stay() -> None:
+    async with coord.simulated(servers=1) as world:
+        client = await world.connect(auth=AUTH)
+        await client.create("/shop")
+        for name in "counted", "written":
+            async with client.lock(f"/shop/{name}/lock"):
+                pass
+            await client.delete(f"/shop/{name}/lock")
+        counter = client.counter("/shop/counted")
+        assert await counter.value() == 0
+        await counter.add(3)
+        await client.set("/shop/written", b"mine")
+
+        await change_acls(client)
+
+        assert (await counter.value(), (await client.get("/shop/written")).data) == (3, b"mine")
+
+
 async def test_path_of_a_lock_that_is_released_during_the_change_vanishes(monkeypatch: pytest.MonkeyPatch) -> None:
     async with coord.simulated(servers=1) as world:
         client = await world.connect(auth=AUTH)
