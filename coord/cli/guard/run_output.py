@@ -23,7 +23,7 @@ READ_BYTES: Final = 64 * 1024  # the capacity of a pipe
 MAX_LINE_BYTES: Final = 1024 * 1024  # a line is broken once this much of it waits for its end
 LOCK_RETRY_DELAY: Final = 0.01  # seconds; the kernel takes two guards that each wait in one thread for a deadlock
 _PIECE: Final = re.compile(rb"(?s).{0,%d}\n|[^\n]*\n" % (select.PIPE_BUF - 1))
-"""As many lines as a pipe takes in one piece, so that even a writer without the lock splits none; or one longer line."""
+"""As many lines as a pipe takes at once, which even a writer without the lock cannot split; or one longer line."""
 
 
 class Relay(threading.Thread):
@@ -105,7 +105,8 @@ class Relay(threading.Thread):
 def write_whole(file: int, lines: bytes) -> None:
     """Write lines into which neither another run nor coord's log can write. Only a pipe or a socket splits a write."""
     if stat.S_IFMT(os.fstat(file).st_mode) not in (stat.S_IFIFO, stat.S_IFSOCK):
-        return write_all(file, lines)
+        write_all(file, lines)
+        return
 
     # The next writer waits with the lock of byte 1, so a flood cannot take the lock of byte 0 again before it.
     for operation, byte in (fcntl.LOCK_EX, 1), (fcntl.LOCK_EX, 0), (fcntl.LOCK_UN, 1):
@@ -119,7 +120,8 @@ def write_whole(file: int, lines: bytes) -> None:
 def _lock(file: int, operation: int, byte: int) -> None:
     while True:
         try:
-            return fcntl.lockf(file, operation, 1, byte)
+            fcntl.lockf(file, operation, 1, byte)
+            return
         except OSError as error:
             if error.errno != errno.EDEADLK:  # only Linux can lock these files
                 return
