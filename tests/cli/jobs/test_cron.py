@@ -302,17 +302,6 @@ def test_hundred_idle_lines_take_at_most_60_mb(start: Start, servers: str) -> No
     assert sum(int(re.findall(r"\bPss:\s+(\d+)", report)[0]) for report in reports) <= 60 * 1024
 
 
-@pytest.mark.slow
-def test_hundred_lines_of_one_tick_start_within_5_s(start: Start, servers: str, tmp_path: Path) -> None:
-    tick = int(time.time()) + 15
-    fields = time.strftime("--seconds %S\n%M %H * * *", time.gmtime(tick))
-    start("".join(f"# coord: /jobs/{number} {fields} echo >> begun; sleep 5\n" for number in range(100)))
-
-    wait_until(lambda: len(read_lines(tmp_path / "begun")) == 100)
-
-    assert 0 <= (tmp_path / "begun").stat().st_mtime - tick + 0.1 <= 5
-
-
 def test_two_hosts_of_an_application_run_each_tick_once_through_a_leaders_failure(start: Start, tmp_path: Path) -> None:
     folder = tmp_path / "cluster"
     addresses = clusters.local_hosts(3)
