@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 import trio
 
+from coord.admin import Admin
 from coord.admin.jobs import running
 from coord.admin.jobs.pausing import set_paused
 from coord.admin.jobs.running import request_run, stop_run
@@ -23,7 +24,7 @@ from coord.cli.locks.run_options import LockOptions
 from coord_client import READ_ACL_UNSAFE, BadArguments, Client, LockLost, NodeExists, NoNode, Run, WaitTimeout
 from coord_client.recipes.once import STOPPED, Cron, announce
 from coord_protocol.job_health import NO_OUTCOME, JobProblem
-from coord_protocol.jobs import REQUEST, Outcome
+from coord_protocol.jobs import FORCED_SUFFIX, REQUEST, Outcome
 from tests.admin.job_scene import DAY, MINUTE, NIGHTLY, PATH, TICK, Scene, open_scene
 
 
@@ -84,6 +85,8 @@ async def test_request_runs_once_on_one_worker_and_returns_its_outcome() -> None
         ]
         assert (await scene.read()).claim.tick_ms == TICK.timestamp() * 1000
         assert await scene.operator.exists(f"{PATH}/{REQUEST}") is None
+        tenures, *_ = await Admin(scene.operator).history.holders(PATH)
+        assert sorted(tenure.name.endswith(FORCED_SUFFIX) for tenure in tenures) == [False, True, True]
 
 
 @pytest.mark.parametrize("schedule", [NIGHTLY, 3600])

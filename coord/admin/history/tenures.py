@@ -21,7 +21,7 @@ from coord_client._operations.pages import read_lease
 from coord_client._runtime.concurrency import for_each
 from coord_protocol.errors import NoAuth, NoLease
 from coord_protocol.extensions.history import Actor, DeletionReason, HistoryScope
-from coord_protocol.jobs import OUTCOME
+from coord_protocol.jobs import FORCED_SUFFIX, OUTCOME
 from coord_protocol.locks import parse_contender
 from coord_protocol.paths import join, parent_of
 from coord_protocol.records import EventType
@@ -376,7 +376,8 @@ def make_tenure_of_run(holder: PastHolder, run: PastRun | None) -> Tenure | None
     """Return a holder's tenure with the failure of its run; None for a job's worker that has merely skipped."""
     tenure = make_tenure(holder)
     if run is not None:
-        return tenure._replace(failure=run.failure)
+        is_forced = run.claim is not None and run.claim.forced_ms != 0
+        return tenure._replace(failure=run.failure, name=tenure.name + FORCED_SUFFIX if is_forced else tenure.name)
     return tenure if tenure.is_loss or not is_worker(holder.znode) else None
 
 
