@@ -26,7 +26,7 @@ def find_trap(
     is_dash = os.path.basename(os.path.realpath(variables["SHELL"])) == "dash"
     shell = ""
     if _mask(line.text).rstrip() != _mask(split_input(text)[0]).rstrip():
-        line.reasons.append("the command ends at the first `%`, and the rest is its input")
+        line.reasons.append("the command ends at the first `%`; keep the line only if the rest is meant as its input")
     line.repair(r"[\xa0\u202f]", " ", "the shell does not split words at a no-break space")
     if is_dash:
         line.repair(r"&(>>?\s*[^\s;&|()]+)", "{} 2>&1", "this SHELL reads `&>` as `&`, which hides a failure")
