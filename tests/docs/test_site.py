@@ -82,7 +82,7 @@ def test_names_link_to_the_reference_unless_they_belong_to_another_library(site:
 
     assert links("guides/locks")["held.check()"] == "recipes.html#coord_client.Held.check"
     assert links("guides/workers")["Partition"] == "recipes.html#coord_client.Partition"
-    assert links("guides/troubleshooting")["coord queue list /jobs"] == "commands.html#coord-queue-list"
+    assert links("guides/troubleshooting")["coord queue list /mails"] == "commands.html#coord-queue-list"
     assert links("concepts/raft")["timing.election"] == "settings.html#timing-election"
     assert {"Counter", "Lock", "Queue"} & links("guides/from-kazoo-or-redis").keys() == set()
 
@@ -131,7 +131,7 @@ def test_search_leads_to_the_page(site: Path, browser: Any) -> None:
         ("configuration", "guides/configuration"),
         ("pydantic", "guides/replicated-state"),
         ("queue", "guides/queues"),
-        ("retry failed job", "guides/troubleshooting"),
+        ("retry dead letters", "guides/troubleshooting"),
         ("leader election", "guides/elections"),
         ("backup", "guides/backup"),
         ("TLS", "guides/security"),
