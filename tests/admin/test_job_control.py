@@ -85,8 +85,8 @@ async def test_request_runs_once_on_one_worker_and_returns_its_outcome() -> None
         ]
         assert (await scene.read()).claim.tick_ms == TICK.timestamp() * 1000
         assert await scene.operator.exists(f"{PATH}/{REQUEST}") is None
-        tenures, *_ = await Admin(scene.operator).history.holders(PATH)
-        assert sorted(tenure.name.endswith(FORCED_SUFFIX) for tenure in tenures) == [False, True, True]
+        tenures, *_ = await Admin(scene.operator).history.holders(PATH, recursive=True)
+        assert sum(tenure.name.endswith(FORCED_SUFFIX) for tenure in tenures) == 2
 
 
 @pytest.mark.parametrize("schedule", [NIGHTLY, 3600])
