@@ -121,6 +121,21 @@ async def test_stop_interrupts_a_block_only_once(stage):
 
 
 @on_each_runtime()
+async def test_end_of_a_grace_period_interrupts_a_call_that_is_already_waiting(stage):
+    async with stage.client.lock("/lock", grace_period=0.05) as held:
+        held.release()
+        await stage.wait_for_interruption()
+
+    assert not stage.is_taken(held)
+
+
+@on_each_runtime()
+async def test_max_hold_limits_the_remaining_time(stage):
+    async with stage.client.lock("/lock", max_hold=3) as held:
+        assert 0 < held.remaining() < 4
+
+
+@on_each_runtime()
 async def test_lost_lock_stays_taken_until_its_block_has_ended(stage):
     with pytest.raises(LockLost):  # noqa: PT012
         async with stage.client.lock("/lock") as held:
@@ -148,16 +163,17 @@ async def test_cleanup_after_a_loss_gets_the_time_of_its_runtime(stage, monkeypa
     assert steps == {"trio": 0, "asyncio": 2, "eager": 2, "threads": 5}[stage.runtime]
 
 
+@pytest.mark.parametrize("pings_for", [0, 30])
 @on_each_runtime(
     asyncio="its timer runs in the next iteration",
     eager="its timer runs in the next iteration",
     threads="a thread's clock cannot jump",
 )
-async def test_block_is_cancelled_at_its_first_checkpoint_after_a_pause(stage):
+async def test_block_is_cancelled_at_its_first_checkpoint_after_a_pause(stage, pings_for):
     steps = []
     with pytest.raises(LockLost):  # noqa: PT012
         async with stage.client.lock("/lock"):
-            await anyio.sleep(30)  # pings postpone the deadline
+            await anyio.sleep(pings_for)  # pings postpone the deadline
             steps.append("before")
             block(20)
             await anyio.lowlevel.checkpoint()

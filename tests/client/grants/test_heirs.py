@@ -121,15 +121,15 @@ async def test_block_that_a_job_has_left_open_does_not_cancel_the_next_job():
         assert (await queue.size(), await queue.dead_letters.size()) == (0, 0)
 
 
-@pytest.mark.parametrize("way", ["check", "wait_lost", "should_stop"])
+@pytest.mark.parametrize("way", ["check", "wait_lost", "should_stop", "sleep", "wait_for_stop"])
 @on_each_asyncio
 async def test_supervisor_is_spared_if_another_task_looks_after_the_grant(way):
     async def watch():
         with suppress(LockLost):
             async with stack:
-                if way == "wait_lost":
-                    await held.wait_lost()
-                while not getattr(held, way if way != "wait_lost" else "check")():
+                if way not in ("check", "should_stop"):
+                    await getattr(held, way)(600)
+                while not getattr(held, way if way == "should_stop" else "check")():
                     await asyncio.sleep(0.1)
 
     async with client_of(InlineServer()) as client:

@@ -539,3 +539,23 @@ def test_close_frees_a_lock_only_after_the_step_of_its_thread(is_daemon, max_hol
 
         assert outcomes == [1, "lost"]
         assert rival.lock("/lock").holders() == []
+
+
+@on_each_asyncio
+async def test_loss_cancels_no_task_of_a_gather_again_that_is_cleaning_up():
+    async def roll_back():
+        try:
+            await asyncio.sleep(600)
+        finally:
+            await asyncio.sleep(0.5)
+            finished.append("rollback")
+
+    server, finished = InlineServer(), []
+    async with client_of(server) as client:
+        with suppress(LockLost):
+            async with client.lock("/lock") as held:
+                asyncio.get_running_loop().call_later(1, server.remove, held.znode)
+                await asyncio.gather(roll_back(), upload(600))
+        await asyncio.sleep(1)
+
+    assert finished == ["rollback"]

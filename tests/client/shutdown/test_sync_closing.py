@@ -203,3 +203,27 @@ def test_abandoned_thread_of_a_function_keeps_its_grant_but_delays_no_close(thre
     may_end.set()
 
     assert list_locks(server) == ([] if thread_ends else ["leader"])
+
+
+def test_reader_whom_a_close_interrupts_gets_lock_lost_from_its_generator(client):
+    def read_rows():
+        with client.lock("/lock") as held:
+            yield held
+
+    def read():
+        rows = read_rows()
+        held = next(rows)
+        began.set()
+        try:
+            held.sleep(600)
+        finally:
+            rows.close()
+
+    began = threading.Event()
+    with ThreadPoolExecutor(1) as pool:
+        reading = pool.submit(read)
+        assert began.wait(WAIT_TIMEOUT)
+
+        client.close()
+
+        assert isinstance(reading.exception(), LockLost)

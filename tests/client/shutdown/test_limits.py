@@ -1,0 +1,193 @@
+"""How long a shutdown waits, and what ends its waits. All signals are real, and time is virtual."""
+
+import asyncio
+import signal
+from contextlib import AsyncExitStack, suppress
+
+import anyio
+import pytest
+import trio
+
+from coord_client import ClientClosed, LockLost, stop_on_signals
+from coord_client._shutdown.client_shutdown import is_failure, is_second_ctrl_c
+from tests.client.backends import on_asyncio, on_backends, on_both_backends
+from tests.client.inline_server import InlineServer
+from tests.client.opening import client_of
+
+
+async def send(number):
+    signal.raise_signal(number)
+    await anyio.sleep(0.01)
+
+
+async def hold(lock, seconds, finished):
+    async with lock:
+        await anyio.sleep(seconds)
+        finished.append(lock.path)
+
+
+@pytest.mark.parametrize("grace_periods", [(20, 2), (2, 20)])
+@on_both_backends
+async def test_shutdown_waits_for_the_longest_grace_period(grace_periods):
+    finished = []
+    async with client_of(InlineServer()) as client, stop_on_signals(client), anyio.create_task_group() as tasks:
+        for seconds in grace_periods:
+            tasks.start_soon(hold, client.lock(f"/{seconds}", grace_period=seconds), 15, finished)
+            await anyio.sleep(0.1)
+        await send(signal.SIGTERM)
+
+    assert "/20" in finished
+
+
+@on_asyncio
+async def test_block_that_swallows_its_interruption_is_cancelled_again_and_again_after_5_s():
+    cancelled_at = []
+    async with client_of(InlineServer()) as client, stop_on_signals(client):
+        signal.raise_signal(signal.SIGTERM)
+        began_at = anyio.current_time()
+        for _ in range(3):
+            with suppress(asyncio.CancelledError):
+                await asyncio.sleep(100)
+            cancelled_at.append(anyio.current_time() - began_at)
+
+    assert cancelled_at == pytest.approx([0, 5, 6], abs=0.2)
+
+
+@on_backends("trio")
+async def test_second_ctrl_c_cancels_all_blocks_and_leaves_them_only_the_cleanup_time():
+    async def hang():
+        with suppress(LockLost):
+            async with client.lock("/lock", grace_period=20):
+                with anyio.CancelScope(shield=True):
+                    await anyio.sleep(10)
+
+    server = InlineServer()
+    async with anyio.create_task_group() as tasks:
+        async with client_of(server) as client, stop_on_signals(client):
+            tasks.start_soon(hang)
+            await anyio.sleep(1)
+            began_at = anyio.current_time()
+            await send(signal.SIGINT)
+            await send(signal.SIGINT)
+            await anyio.sleep_forever()
+
+        assert anyio.current_time() - began_at < 1.3
+        assert server.children("/lock")
+
+
+@on_backends("trio")
+async def test_second_ctrl_c_without_signal_handlers_ends_a_function_in_its_grace_period():
+    async def lead(_):
+        await anyio.sleep_forever()
+
+    async def press_ctrl_c():
+        await anyio.sleep(2)
+        trio.lowlevel.current_trio_token().run_sync_soon(signal.raise_signal, signal.SIGINT)
+
+    server = InlineServer()
+    began_at = anyio.current_time()
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(press_ctrl_c)
+        with suppress(KeyboardInterrupt):
+            async with client_of(server) as client, client.election("/leader").running(lead):
+                await anyio.sleep(1)
+                raise KeyboardInterrupt
+
+    assert anyio.current_time() - began_at < 3
+    assert not server.sessions
+
+
+@pytest.fixture(autouse=True, scope="module")
+def default_handler():
+    """trio handles Ctrl-C only in place of Python's default handler."""
+    previous = signal.signal(signal.SIGINT, signal.default_int_handler)
+    yield
+    signal.signal(signal.SIGINT, previous)
+
+
+@on_both_backends
+async def test_close_after_a_signal_waits_neither_for_its_own_block_nor_for_an_acquired_lock():
+    stack = AsyncExitStack()
+    client = await stack.enter_async_context(client_of(InlineServer()))
+    async with stop_on_signals(client):
+        await client.lock("/acquired").acquire()
+        await send(signal.SIGTERM)
+    began_at = anyio.current_time()
+
+    with pytest.raises(LockLost):
+        async with client.lock("/own"):
+            await stack.aclose()
+
+    assert anyio.current_time() - began_at < 1
+
+
+@on_asyncio
+async def test_leftover_can_take_a_further_lock_during_the_close():
+    async def step():
+        await asyncio.sleep(3)
+        await hold(client.lock("/further"), 1, finished)
+
+    finished = []
+    async with client_of(InlineServer()) as client:
+        with suppress(TimeoutError):
+            async with client.lock("/lock"), asyncio.timeout(1):
+                await asyncio.shield(step())
+
+    assert finished == ["/further"]
+
+
+@on_both_backends
+async def test_no_block_begins_while_the_close_waits_for_another():
+    async def hang():
+        with suppress(LockLost):
+            async with client.lock("/busy"):
+                with anyio.CancelScope(shield=True), suppress(asyncio.CancelledError):
+                    await anyio.sleep(3)
+
+    async def come_late():
+        await anyio.sleep(1.5)
+        with pytest.raises(ClientClosed):
+            await hold(client.lock("/late"), 0, finished)
+
+    finished = []
+    async with anyio.create_task_group() as tasks, client_of(InlineServer()) as client:
+        tasks.start_soon(hang)
+        tasks.start_soon(come_late)
+        await anyio.sleep(1)
+
+    assert finished == []
+
+
+@on_both_backends
+async def test_each_error_whose_cleanup_is_cut_off_is_raised_or_logged(caplog):
+    async def fail_twice():
+        try:
+            raise KeyError
+        finally:
+            try:
+                raise IndexError
+            finally:
+                await send(signal.SIGTERM)
+
+    with pytest.raises(IndexError):
+        async with client_of(InlineServer()) as client, stop_on_signals(client):
+            await fail_twice()
+
+    assert [record.exc_info[0] for record in caplog.records if record.exc_info] == [KeyError]
+
+
+def test_only_errors_and_exit_codes_are_failures():
+    failures = [OSError(), SystemExit(3), BaseExceptionGroup("", [KeyboardInterrupt(), SystemExit("no")])]
+    others = [None, SystemExit(), SystemExit(0), KeyboardInterrupt(), BaseExceptionGroup("", [SystemExit(0)])]
+
+    assert all(map(is_failure, failures))
+    assert not any(map(is_failure, others))
+
+
+@pytest.mark.parametrize("second", [KeyboardInterrupt, OSError])
+@pytest.mark.parametrize("first", [KeyboardInterrupt, OSError])
+def test_ctrl_c_is_a_second_one_only_while_the_first_is_handled(first, second):
+    error = second()
+    error.__context__ = first()
+
+    assert is_second_ctrl_c(error) == (first is second is KeyboardInterrupt)
