@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable, Collection, Coroutine
 from contextvars import copy_context
 from functools import partial
 from math import inf
-from typing import Any
+from typing import Any, override
 
 import trio
 
@@ -30,6 +30,7 @@ class TrioBlock(Block):
     def find_occupant(self, closers: Collection[object]) -> str | None:
         return None if self._task in closers else f"the task {self._task.name}"  # no task may end in an open scope
 
+    @override
     def set_deadline(self, time: float) -> None:
         # After a blocked event loop, the grant's timer could run one step later than the block.
         self._scope.deadline = time

@@ -11,6 +11,7 @@ import weakref
 from collections.abc import Callable, Collection
 from functools import partial
 from types import GeneratorType
+from typing import override
 
 from coord_client._grants.block import OVERDUE_AFTER, Block
 from coord_client._grants.context import current_holder
@@ -73,6 +74,7 @@ class ThreadBlock(Block):
                 return f"the thread {thread.name}"
         return self._describe_generator() if is_orphaned else None
 
+    @override
     def on_watched(self) -> None:
         self._watchers.add(getattr(current_holder(), "thread", None))
 

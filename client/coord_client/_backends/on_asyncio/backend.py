@@ -8,7 +8,7 @@ from contextvars import copy_context
 from functools import partial
 from math import inf
 from types import TracebackType
-from typing import Any, Final, NoReturn
+from typing import Any, Final, NoReturn, override
 
 import anyio
 
@@ -64,6 +64,7 @@ class AsyncioBackend(Backend):
     async def call_work[A, T](self, work: Callable[[A], Awaitable[T]], argument: A) -> T:
         return await call_in_own_task(work, argument)
 
+    @override
     def call_in_task(self, function: Callable[[], object]) -> None:
         if asyncio.current_task(self._loop) is not None:
             function()
@@ -74,6 +75,7 @@ class AsyncioBackend(Backend):
     def wrap_for_signal_handler[A](self, function: Callable[[A], object]) -> Callable[[A], object]:
         return lambda argument: self._loop.call_soon_threadsafe(self.call_in_task, partial(function, argument))
 
+    @override
     def find_waiting_tasks(self) -> Sequence[object]:
         task = asyncio.current_task()
         return () if task is None else find_waiters(task)
@@ -84,13 +86,16 @@ class AsyncioBackend(Backend):
         task.add_done_callback(_top_tasks.discard)
         task.add_done_callback(lambda _: task.cancelled() and on_skipped())  # perhaps before its first step
 
+    @override
     def is_task_cancelled(self) -> bool:
         task = asyncio.current_task(self._loop)
         return task is not None and task.cancelling() > 0
 
+    @override
     def are_all_tasks_cancelled(self) -> bool:
         return self._top_task is not None and self._top_task.cancelling() > 0
 
+    @override
     def uncancel_task(self) -> bool:
         task = asyncio.current_task(self._loop)
         if task is None or not task.cancelling():
@@ -99,19 +104,23 @@ class AsyncioBackend(Backend):
             pass
         return True
 
+    @override
     async def sleep_uncancelled(self, seconds: float) -> None:
         try:
             await anyio.sleep(seconds)
         except asyncio.CancelledError:
             self.uncancel_task()
 
+    @override
     def find_cancellation_delay(self) -> float:
         return 0.0 if is_acting_for_thread() or self.is_task_cancelled() else MAX_CANCELLATION_DELAY
 
+    @override
     def end_task(self, reason: Exception) -> NoReturn:
         log.warning("%s", reason)
         raise asyncio.CancelledError
 
+    @override
     def report_cancellations(self, report: Callable[[BaseException], object]) -> None:
         def on_done(task: Task) -> None:
             if task.cancelled():
@@ -123,15 +132,18 @@ class AsyncioBackend(Backend):
         for task in asyncio.all_tasks():
             task.add_done_callback(on_done)
 
+    @override
     def mark_task_as_lasting(self) -> None:
         if (task := asyncio.current_task()) is not None:
             lasting_tasks.add(task)
             task.add_done_callback(lasting_tasks.discard)
 
+    @override
     def spare_closing_task(self, grants: Iterable[GrantState], closers: Collection[object]) -> None:
         for block in find_asyncio_blocks(grants):
             block.spare(closers)
 
+    @override
     async def check_private_facts(self) -> None:
         if not self._is_for_threads:  # no code of the application runs in that loop
             await check_tasks_and_futures()

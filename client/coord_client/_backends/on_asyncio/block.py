@@ -13,7 +13,7 @@ import asyncio
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager
 from enum import IntEnum, auto
-from typing import Final, cast
+from typing import Final, cast, override
 
 from coord_client._backends.on_asyncio.heirs import Heirs, lasting_tasks
 from coord_client._backends.on_asyncio.internals import Task, describe_task
@@ -66,6 +66,7 @@ class AsyncioBlock(Block):
         """Whether the entering task closes the client outside the block, which a generator keeps open."""
         self._survivors: set[Task] = set()
 
+    @override
     def on_watched(self) -> None:
         if self.heirs is not None:
             self.heirs.on_watched()
@@ -77,6 +78,7 @@ class AsyncioBlock(Block):
                 return describe_task(task)
         return None if self.heirs is None else self.heirs.describe_running_generator()
 
+    @override
     def is_orphaned(self) -> bool:
         return self._task.done()
 
@@ -108,6 +110,7 @@ class AsyncioBlock(Block):
             if self.stage is Stage.STOPPED:
                 self._loop.call_soon(self._deliver_single_cancellation)
 
+    @override
     async def wait_for_cleanup(self) -> None:
         # A cancellation that is not delivered yet would hit this wait, and replace the outcome of the finished block.
         while self.stage is Stage.STOPPED and (tasks := self._find_survivors()):

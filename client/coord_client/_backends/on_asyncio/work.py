@@ -15,6 +15,7 @@ from collections.abc import Callable
 from contextvars import Context
 from dataclasses import dataclass
 from functools import partial
+from typing import override
 
 from coord_client._backends.on_asyncio.internals import (
     ExecutorCall,
@@ -77,11 +78,13 @@ class WorkIndex(Leftovers):
         self.existed_at_end = self.are_running()
         self.takes_steps = self.existed_at_end
 
+    @override
     def record_outcome(self, error: BaseException | None) -> None:
         self._was_interrupted = _stems_from_cancellation(error)
 
     # For the grant.
 
+    @override
     def are_running(self) -> bool:
         if self._leftover is not None:
             future, step = self._leftover
@@ -91,6 +94,7 @@ class WorkIndex(Leftovers):
         self._leftover = leftovers[-1] if leftovers else None
         return bool(leftovers or self._find_anyio_calls(self))
 
+    @override
     def describe(self) -> list[str]:
         names = [_describe(future, step) for future, step in self._find_leftovers()]
         return names + [_describe_call(function) for function in self._find_anyio_calls(self)]
@@ -99,6 +103,7 @@ class WorkIndex(Leftovers):
         """Return the running tasks, also those in the background."""
         return [future for future in list(self._steps) if is_task(future) and not future.done()]
 
+    @override
     def cancel_abandoned(self, *, spares_cleanup: bool) -> list[str]:
         names = []
         for future, step in self._find_leftovers():
@@ -108,6 +113,7 @@ class WorkIndex(Leftovers):
                 names.append(_describe(future, step))
         return names
 
+    @override
     def on_lock_requested(self) -> None:
         self.loop.call_soon(self._mark_waiters, asyncio.current_task())  # an eager task has no waiter yet
 
