@@ -12,14 +12,7 @@ def usable_cores(root: Path = Path("/")) -> int:
     The quotas matter because a container sees all cores of its host, even if it may use only one. `root` is the
     directory that contains `proc` and `sys`.
     """
-    return max(1, min([_assigned_cores(), *_read_quotas(root)]))
-
-
-def _assigned_cores() -> int:
-    if affinity := getattr(os, "sched_getaffinity", None):
-        with suppress(OSError):
-            return len(affinity(0))
-    return os.cpu_count() or 1
+    return max(1, min([os.process_cpu_count() or 1, *_read_quotas(root)]))
 
 
 def _read_quotas(root: Path) -> Iterator[int]:

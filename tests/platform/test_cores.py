@@ -22,7 +22,7 @@ from coord.platform import cores
 def test_quota_limits_the_cores(
     files: dict[str, str], expected: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(os, "sched_getaffinity", lambda _: set(range(64)), raising=False)
+    monkeypatch.setattr(os, "process_cpu_count", lambda: 64)
     groups = {f"sys/fs/cgroup/{name}": text for name, text in files.items()}
     for name, text in {"proc/self/cgroup": "0::/a/b", **groups}.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
