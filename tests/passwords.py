@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping
 from hashlib import md5
-from types import MappingProxyType
 
 from coord_protocol.digest_md5 import REALM
 
@@ -20,7 +19,7 @@ def digest(name: bytes, password: bytes, nonce: str, purpose: str = "AUTHENTICAT
 
 
 def answer(
-    nonce: str, name: str, password: str, encoding: str = "utf-8", changed: Mapping[str, str] = MappingProxyType({})
+    nonce: str, name: str, password: str, encoding: str = "utf-8", changed: Mapping[str, str] = frozendict()
 ) -> bytes:
     response = digest(name.encode(encoding), password.encode(encoding), nonce).decode()
     said = {

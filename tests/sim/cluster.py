@@ -3,7 +3,6 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from random import Random
-from types import MappingProxyType
 from typing import NamedTuple
 
 from coord.core.assembly import ServerParts
@@ -45,7 +44,7 @@ class CheckedCluster:
         rng: Random,
         trace: Trace,
         invariants: Invariants,
-        disks: Mapping[MemberId, DiskImage] = MappingProxyType({}),
+        disks: Mapping[MemberId, DiskImage] = frozendict(),
     ) -> None:
         """Create the initial members. `disks`: disks of those initial members that do not start with an empty one."""
         self.profile = profile

@@ -8,7 +8,6 @@ import os
 import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from types import MappingProxyType
 from typing import Final
 
 import trio
@@ -92,7 +91,7 @@ async def run(
     input_lines: Sequence[str] = (),
     first: str = "",
     last: str = "",
-    environment: Mapping[str, str] = MappingProxyType({}),
+    environment: Mapping[str, str] = frozendict(),
 ) -> list[str]:
     """Run a command and return the lines that it prints.
 

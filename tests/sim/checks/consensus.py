@@ -28,7 +28,6 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from itertools import pairwise
 from operator import attrgetter
-from types import MappingProxyType
 
 from coord.core.raft.leader import Leader
 from coord.core.raft.membership import (
@@ -118,7 +117,7 @@ class InvariantChecker:
         )
 
     def check(
-        self, raft: Raft, disks: Mapping[MemberId, Stored], lost: Mapping[MemberId, Stored] = MappingProxyType({})
+        self, raft: Raft, disks: Mapping[MemberId, Stored], lost: Mapping[MemberId, Stored] = frozendict()
     ) -> None:
         """Check a member after a turn. `disks`: for each member, the state that it would recover if it crashed now.
         `lost`: for each member that recovers from a loss, the state that it had before."""
