@@ -5,8 +5,11 @@ import re
 import subprocess
 import sys
 from importlib import import_module
+from inspect import isfunction
+from typing import get_type_hints
 
 import pytest
+from cattrs import Converter
 
 import coord_client.sync
 from coord_protocol import errors
@@ -34,6 +37,15 @@ def test_cattrs_is_loaded_only_for_a_type_that_is_stored_as_json() -> None:
     result = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
 
     assert result.stdout == "False\nTrue\n"
+
+
+def test_annotations_of_the_client_can_be_evaluated() -> None:
+    """Libraries for mocks, validation and dependency injection do that."""
+    methods = [method for method in vars(coord_client.Client).values() if isfunction(method)]
+
+    hints = {method.__name__: get_type_hints(method) for method in methods}
+
+    assert hints["queue"]["converter"] == Converter | None
 
 
 def test_each_module_without_an_underscore_lists_its_public_names() -> None:
