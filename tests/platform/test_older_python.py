@@ -1,6 +1,7 @@
 """`.ci/long windows` runs on Python 3.14. Delete this file when that part has 3.15."""
 
 import ast
+import re
 from pathlib import Path
 from typing import Final
 
@@ -11,15 +12,16 @@ from tests.platform.plugin import ON_WINDOWS
 ROOT: Final = Path(__file__).parents[2]
 LOADED: Final = ("client/coord_client", "client/coord_protocol", "coord", *ON_WINDOWS)
 NOT_LOADED: Final = ("coord/cli/bench", "coord/cli/demo", "coord/docs")
-NEW_BUILTINS: Final = {"frozendict", "sentinel", "ImportCycleError"}
+SUSPECT: Final = re.compile(rb"lazy |frozendict|sentinel\(|[\[({]\s*\*")
+"""Text without which a file needs no parsing, which would take two seconds for all files."""
 
 
 def find_newer_lines(source: bytes) -> list[int]:
     """Return the lines that need Python 3.15. `ast.parse` accepts them with any `feature_version`."""
     lines = []
-    for node in ast.walk(ast.parse(source)):
+    for node in ast.walk(ast.parse(source)) if SUSPECT.search(source) else ():
         match node:
-            case ast.Name() if node.id in NEW_BUILTINS:
+            case ast.Name("frozendict") | ast.Call(ast.Name("sentinel")):
                 lines.append(node.lineno)
             case ast.Import() | ast.ImportFrom() if node.is_lazy:
                 lines.append(node.lineno)
