@@ -217,7 +217,8 @@ def test_plugin_imports_nothing_for_other_tests(pytester: pytest.Pytester) -> No
         def test_modules(pytestconfig):
             assert pytestconfig.pluginmanager.has_plugin("coord")
             assert sorted(name for name in sys.modules if name.split(".")[0].startswith("coord")) == [
-                "coord", "coord.testing", "coord.testing.local", "coord.testing.local.pytest_plugin", "coord.version",
+                "coord", "coord.bundled_client", "coord.testing", "coord.testing.local",
+                "coord.testing.local.pytest_plugin", "coord.version",
             ]
             assert "trio" not in sys.modules
         """
