@@ -12,6 +12,7 @@ local_caches        the replicas and configurations that a client keeps in memor
 connection          the protocol of one connection, without I/O
 transport           the I/O of one connection
 dialing             TCP and TLS streams to one IP address
+asyncio_stream      such a TCP stream on asyncio
 connecting/         the search for a server, and the steps until a stream carries the session
 placement           moves to a nearby server
 read_only/          moves between servers with and without a quorum, for a client with `read_only=True`
