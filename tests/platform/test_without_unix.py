@@ -6,10 +6,12 @@
 import json
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
 from coord.cli import COMMANDS, NEED_UNIX
+from coord.testing.local.ports import free_ports
 
 WITHOUT_UNIX = """
 import select, signal, sys
@@ -71,9 +73,12 @@ def test_real_servers_can_be_imported_and_name_wsl(call: str) -> None:
 
 
 @pytest.mark.ci
-def test_python_without_a_module_is_named() -> None:
+def test_python_without_a_module_is_named(tmp_path: Path) -> None:
     """pyenv builds Python without the modules whose C libraries are missing, such as `_zstd` and `_ssl`."""
-    done = python(f"import sys; sys.modules['_ssl'] = None; {MAIN}", "status")
+    (tmp_path / "ca.pem").touch()
+    options = f"--servers=127.0.0.1:{free_ports(1)[0]}", f"--tls-ca={tmp_path / 'ca.pem'}"
+
+    done = python(f"import sys; sys.modules['_ssl'] = None; {MAIN}", "status", *options)
 
     (message,) = done.stderr.splitlines()
     assert f"{sys.executable} was built without the module _ssl" in message
