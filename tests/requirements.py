@@ -59,7 +59,7 @@ REQUIREMENTS: Final = {
     "curl": Requirement("apt-get install curl", ("curl",)),
     "ecj": Requirement("apt-get install ecj", ("ecj",)),
     "etcd": Requirement(  # only `.ci/long` installs it
-        "apt-get install etcd-server nghttp2-client", ("etcd", "h2load")
+        "apt-get install etcd-client etcd-server nghttp2-client", ("etcd", "etcdctl", "h2load")
     ),
     "fish": Requirement("apt-get install fish", ("fish",)),
     "gcc": Requirement(  # only `.ci/long` installs it
