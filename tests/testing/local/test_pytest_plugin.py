@@ -212,10 +212,11 @@ def test_member_that_ends_by_itself_fails_the_test(pytester: pytest.Pytester) ->
 def test_plugin_imports_nothing_for_other_tests(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """
-        import sys
+        import inspect, sys
 
         def test_modules(pytestconfig):
             assert pytestconfig.pluginmanager.has_plugin("coord")
+            inspect.getmembers(sys.modules["coord"])  # as freezegun does
             assert sorted(name for name in sys.modules if name.split(".")[0].startswith("coord")) == [
                 "coord", "coord.bundled_client", "coord.testing", "coord.testing.local",
                 "coord.testing.local.pytest_plugin", "coord.version",
