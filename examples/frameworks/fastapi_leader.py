@@ -1,8 +1,8 @@
-"""FastAPI: one worker runs a background task, and all workers run jobs. They start even if coord is down.
+"""FastAPI: one worker runs a background task, and all send mails. Workers start even if coord is down.
 
     COORD_SERVERS=127.0.0.1:2181 uvicorn --workers 2 fastapi_leader:app
 
-On SIGTERM, a worker hands over its leadership and finishes its running jobs.
+On SIGTERM, a worker hands over its leadership and finishes its current items.
 """
 
 import asyncio
@@ -25,7 +25,7 @@ async def send_reminders(leadership: Leadership) -> None:
 
 
 def deliver(mail: bytes) -> None:
-    """Runs in a thread, because a blocked event loop sends no heartbeats. It continues even if its job is lost."""
+    """Runs in a thread, because a blocked event loop sends no heartbeats. It continues even if its item is lost."""
     time.sleep(float(mail))  # stands for the work
 
 

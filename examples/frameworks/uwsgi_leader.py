@@ -1,10 +1,10 @@
-r"""uWSGI: one worker runs a background task, and all workers run jobs.
+r"""uWSGI: one worker runs a background task, and all workers send mails.
 
     export COORD_SERVERS=127.0.0.1:2181
     uwsgi --http-socket :8000 --master --processes 2 --enable-threads --module uwsgi_leader \
         --hook-master-start 'unix_signal:15 gracefully_kill_them_all'
 
-The last option makes SIGTERM a graceful shutdown: a worker hands over its leadership and finishes its current job.
+The last option makes SIGTERM a graceful shutdown: a worker hands over its leadership and finishes its current item.
 """
 
 import os

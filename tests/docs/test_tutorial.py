@@ -2,7 +2,7 @@
 
 ```python    a file, whose name the last "Save … as `NAME`" before the block gives
 ```sh        commands for the first terminal; the live `coord top` runs in a second terminal
-```text      lines that the commands before it print, in any order; any worker may get any job, or succeed ann as
+```text      lines that the commands before it print, in any order; any worker may get any item, or succeed ann as
              the leader
 """
 
@@ -29,13 +29,13 @@ END_OF_STEP = "end of the step"
 
 
 def mask_timing(text: str) -> str:
-    """Hide what depends on timing: times, rates, the Raft election, which worker gets a job, and ann's successor."""
+    """Hide what depends on timing: times, rates, the Raft election, which worker gets an item, and ann's successor."""
     text = mask_varying_values(text)
     text = re.sub(r"member \d leads", "a member leads", text)
     text = re.sub(r"(leads term <id>): .+", r"\1: <reason>", text)
     text = re.sub(r"locks/s .+ requests/s .+", "<rates>", text)
-    text = re.sub(r"\b(?:ann|bob|eve) (has finished|repeats) job", r"a worker \1 job", text)
-    text = re.sub(r"repeats job \d+", "repeats a job", text)
+    text = re.sub(r"\b(?:ann|bob|eve) (has finished|repeats) item", r"a worker \1 item", text)
+    text = re.sub(r"repeats item \d+", "repeats an item", text)
     return re.sub(r"\b(?:bob|eve) (is the leader|reports)", r"the successor \1", text)
 
 
@@ -128,9 +128,9 @@ def test_tutorial_prints_what_it_shows(install: Callable[[str], Environment], ne
         top.press("q")
         assert top.process.wait(STEP_TIMEOUT) == 0
 
-    assert sorted(map(int, re.findall(r"has finished job (\d+)", shell.printed))) == list(range(1, 18))
-    assert set(re.findall(r"(\w+) has finished job", shell.printed)) == {"ann", "bob", "eve"}
-    before_stop, _, after_stop = shell.printed.partition("all 14 jobs are done")
+    assert sorted(map(int, re.findall(r"has finished item (\d+)", shell.printed))) == list(range(1, 18))
+    assert set(re.findall(r"(\w+) has finished item", shell.printed)) == {"ann", "bob", "eve"}
+    before_stop, _, after_stop = shell.printed.partition("all 14 items are done")
     assert before_stop.count("is the leader") == 2, "ann, and one successor"
     assert (before_stop.count("repeats"), after_stop.count("repeats")) == (1, 0)
     assert "ann has stopped" in after_stop
@@ -140,5 +140,5 @@ def test_tutorial_prints_what_it_shows(install: Callable[[str], Environment], ne
 
 def test_missing_line_is_found() -> None:
     assert missing_lines("eve leads\nann  works\nbob works\n", "ann works\neve leads\nbob works not\n") == ["bob works"]
-    assert missing_lines("ann has finished job 3\n", "eve has finished job 3\n") == []
-    assert missing_lines("ann has finished job 3\n", "ann has finished job 4\n") != []
+    assert missing_lines("ann has finished item 3\n", "eve has finished item 3\n") == []
+    assert missing_lines("ann has finished item 3\n", "ann has finished item 4\n") != []
