@@ -1,5 +1,6 @@
 """The warnings about commands that do not do what they seem to do."""
 
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -32,7 +33,7 @@ def warn(command: str, shell: str = "sh", options: str = "", variable: str = "A=
         ("true &>>'a b'; true &>c", "true >>'a b' 2>&1; true >c 2>&1"),
         ("true > log 2>&1 &", "true > log 2>&1"),
         ("true & # later", "true # later"),
-        ("true & false # both", "true & false && wait # both"),
+        ("true & false # both", "true & false; code=$?; wait $! || code=$?; wait; exit $code # both"),
         ("echo https://example.com/?a=1&b=2&c=3", r"echo https://example.com/?a=1\&b=2\&c=3"),
         ("echo a\xa0b '\xa0'", "echo a b '\xa0'"),
         ("true %F &> log &", r"true \%F > log 2>&1"),
@@ -47,6 +48,15 @@ def test_trap_is_shown_with_a_line_that_has_none(wrong: str, right: str) -> None
     assert warn(right) == []
 
 
+@pytest.mark.parametrize(("first", "second", "code"), [(0, 0, 0), (3, 0, 3), (0, 4, 4)])
+def test_remedy_for_a_background_command_awaits_it_and_hides_no_failure(first: int, second: int, code: int) -> None:
+    (warning,) = warn(f"sh -c 'sleep 0.02; touch done; exit {first}' >/dev/null & sh -c 'exit {second}'")
+
+    remedy = subprocess.run(["sh", "-c", warning.rpartition("`@daily ")[2].removesuffix("`")], check=False)
+
+    assert (remedy.returncode, Path("done").exists()) == (code, True)
+
+
 @pytest.mark.parametrize(
     "pipeline",
     [
@@ -56,6 +66,7 @@ def test_trap_is_shown_with_a_line_that_has_none(wrong: str, right: str) -> None
         "echo a || false | true",
         "(false | grep -v a)",
         "false --yes | true",
+        "false /srv/echo a | true",
         """test "$(true ")")" "it's" && [[ $A ]] && false | true""",
     ],
 )
@@ -87,6 +98,7 @@ def test_program_of_the_working_directory_is_shown_with_that_directory() -> None
         "/usr/bin/yes | bin/job",
         "bin/job | grep -Eq worker || bin/job",
         "bin/job | sort | head -1",
+        "bin/job | grep -m1 a",
         "bin/job | tee log; exit ${PIPESTATUS[0]}",
         r"dir=$({ true || true; } | sed 's/\(.*)$/\1/' | tail -1); bin/job $(true $(true) | true)",
         """bin/job "$(grep "a|b" file)" "it's" 'a|b\\' """,

@@ -13,7 +13,7 @@ _TOKEN: Final = re.compile(r"""\\.|'[^']*'|`[^`]*`|\$\(|\[\[ | \]\]|(?P<comment>
 _TOKEN_IN_STRING: Final = re.compile(r"\\.|`[^`]*`|\$\(|.")
 _CLOSERS: Final = {'"': '"', "$(": ")", "(": ")", "[[ ": " ]]"}
 _PIPE: Final = r"(?<![|>])\|(?!\|)"
-_NO_PIPEFAIL: Final = r"\bcase\b|(?<![\w=-])yes\b[^;&|]*\||\|\s*(head\b|grep\s[^;&|]*(?<=\s)-\w*q)"
+_NO_PIPEFAIL: Final = r"\bcase\b|(?<![\w=-])yes\b[^;&|]*\||\|\s*(head\b|grep\s[^;&|]*(?<=\s)-\w*[qm])"
 """`case` has `|` in its patterns. With the others, a stage ends by SIGPIPE, so pipefail would fail a good run."""
 _BACKGROUND: Final = r"(?<![&|<>;])&(?![&>])"
 
@@ -35,9 +35,9 @@ def find_trap(
         line.repair(r"(?<=\w)&(?=\w+=)", r"\&", "the `&` in a URL ends the command")
         reason = "`&` hides a failure, and coord cuts off what is left running, unless `setsid -f` starts it"
         line.repair(rf"\s*{_BACKGROUND}(?=\s*$)", "", reason)
-        line.repair(rf"({_BACKGROUND}.*[^\s;]);?", "{} && wait", reason)
+        line.repair(rf"({_BACKGROUND}.*[^\s;]);?", "{}; code=$?; wait $! || code=$?; wait; exit $code", reason)
 
-    stages = re.sub(rf"\b(echo|printf)\s[^;&|]*{_PIPE}", "", _mask(line.text))  # these two cannot fail
+    stages = re.sub(rf"(^|(?<=[;&|(]))\s*(echo|printf)\s[^;&|]*{_PIPE}", "", _mask(line.text))  # they cannot fail
     is_handled = re.search("pipefail|PIPESTATUS", line.text + variables.get("SHELLOPTS", ""))
     if re.search(_PIPE, stages) and not is_handled and not line.has(_NO_PIPEFAIL):
         line.repair("^", "set -o pipefail; ", "a failure before `|` counts as a success")
