@@ -4,20 +4,15 @@ import asyncio
 import threading
 import time
 from contextlib import suppress
-from importlib.metadata import version
 
 import anyio.to_thread
 import pytest
-from packaging.version import Version
 
 from coord_client import WaitTimeout, connect
 
-LIMIT_ENDS_THE_CALL = Version(version("anyio")) < Version("4.17")
-"""Whether asyncio's cancellation ends the wait for a thread without `abandon_on_cancel`. In 4.17, it does not."""
-
 
 @pytest.mark.e2e
-def test_lock_is_taken_until_the_thread_ends_whether_or_not_the_limit_ends_the_block(coord_address):
+def test_lock_is_taken_until_the_thread_ends_although_the_limit_has_passed(coord_address):
     async def hold(client):
         def step():
             loop.call_soon_threadsafe(expire)
@@ -37,8 +32,8 @@ def test_lock_is_taken_until_the_thread_ends_whether_or_not_the_limit_ends_the_b
             holder = asyncio.create_task(hold(client))
             try:
                 await has_expired.wait()
-                await asyncio.wait([holder], timeout=20 if LIMIT_ENDS_THE_CALL else 0.2)
-                assert holder.done() == LIMIT_ENDS_THE_CALL
+                await asyncio.wait([holder], timeout=0.2)
+                assert not holder.done()
                 with pytest.raises(WaitTimeout):
                     await client.lock("/lock").acquire(timeout=0.1)
             finally:

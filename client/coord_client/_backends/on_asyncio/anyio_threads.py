@@ -12,17 +12,14 @@ from contextvars import Context
 from types import FrameType
 from typing import Any
 
-import anyio.lowlevel
-
 from coord_client._backends.on_asyncio.checks import ANYIO_THREADS
 from coord_client._backends.on_asyncio.internals import find_waiters
 
 
 class AnyioThreads:
-    """The threads in which `anyio.to_thread` runs the calls of one event loop."""
+    """The threads in which `anyio.to_thread` runs the calls of all event loops."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
-        self._loop = loop
+    def __init__(self) -> None:
         self._main_frames: dict[object, FrameType] = {}
         """The frame of each thread's main function. Finding it takes a walk through the thread's stack."""
 
@@ -58,12 +55,7 @@ class AnyioThreads:
         return functions
 
     def _list_workers(self) -> list[Any]:
-        backend = vars(sys.modules["anyio._backends._asyncio"])
-        if "_threadpool" in backend:  # since anyio 4.17, all loops share their threads
-            return list(backend["_threadpool"].workers)
-        # Each exit of a block asks this, and `RunVar.get` takes five times as long. Its first call adds the loop.
-        variable, variables = backend["_threadpool_workers"], anyio.lowlevel._run_vars.get(self._loop)
-        return list(variable.get(()) if variables is None else variables.get(variable, ()))
+        return list(vars(sys.modules["anyio._backends._asyncio"])["_threadpool"].workers)
 
     def _find_main_frames(self, workers: Iterable[Any]) -> None:
         self._main_frames = {}

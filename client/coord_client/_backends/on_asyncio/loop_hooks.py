@@ -41,7 +41,7 @@ class LoopHooks:
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
-        self._anyio_threads = AnyioThreads(loop)
+        self._anyio_threads = AnyioThreads()
         self._starters: list[Task | None] = []
         """The tasks that are inside `create_task`. An eager task takes its first step there."""
         self._create_task: Callable[..., Task] = loop.create_task
