@@ -36,6 +36,9 @@ class Diagnosis:
     leader: int | None = None
     """Member id of the leader; None if the cluster accepts no writes."""
 
+    tolerated_failures: int = 0
+    """Number of further voters that may fail without quorum loss."""
+
     details: tuple[str, ...] = ()
     """Observations about single members and links."""
 
@@ -272,7 +275,7 @@ def _diagnose_with_leader(cluster: _Cluster) -> Diagnosis:
 
     summary = f"{cluster.describe_running()}; {outlook}"
     details = (*cluster.describe_links(), *cluster.describe_votes()) if remedies else ()
-    return Diagnosis(summary, cluster.leader, details, tuple(remedies))
+    return Diagnosis(summary, cluster.leader, tolerated, details, tuple(remedies))
 
 
 def _diagnose_without_leader(cluster: _Cluster) -> Diagnosis:

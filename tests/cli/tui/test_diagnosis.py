@@ -1,7 +1,7 @@
 """The diagnosis of a cluster's quorum, from the statuses of the servers that answer."""
 
 from collections.abc import Mapping
-from dataclasses import replace
+from dataclasses import asdict, replace
 from typing import Any
 
 import pytest
@@ -89,8 +89,7 @@ def test_only_intact_voters_that_follow_the_leader_add_tolerance(
 ) -> None:
     diagnosis = diagnose(answers)
 
-    assert diagnosis.leader == 1
-    assert f"tolerates {tolerated or 'no'} further failure" in diagnosis.summary
+    assert (diagnosis.leader, diagnosis.tolerated_failures) == (1, tolerated)
     assert len(diagnosis.remedies) == bool(words)
     assert words in "".join(diagnosis.remedies)
 
@@ -105,3 +104,7 @@ def test_leader_is_that_of_highest_term_unless_it_has_stepped_down() -> None:
     """A member that was partitioned may still report the old leader."""
     assert find_leader([status(1, {}, 1, term=2), status(2, {}, 2, term=3)]) == 2
     assert find_leader([status(1, {}, None), status(2, {}, 1)]) is None
+
+
+def test_diagnosis_keeps_the_keys_that_scripts_read_from_status() -> None:
+    assert set(asdict(diagnose({}))) == {"summary", "leader", "tolerated_failures", "details", "remedies"}
