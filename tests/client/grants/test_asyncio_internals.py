@@ -89,7 +89,7 @@ def test_call_of_anyio_is_found_once_its_caller_is_cancelled():
         may_end.wait(30)
 
     async def main():
-        threads = AnyioThreads(asyncio.get_running_loop())
+        threads = AnyioThreads()
         marker.set("caller")
         task = asyncio.create_task(anyio.to_thread.run_sync(step, abandon_on_cancel=True))
         await asyncio.to_thread(began.wait, 30)
