@@ -3,7 +3,3 @@
 local/   real servers on this machine, and the fixtures for pytest
 sim/     a whole cluster and its clients in virtual time
 """
-
-from coord.bundled_client import check_client
-
-check_client()

@@ -96,8 +96,13 @@ def test_client_with_other_code_is_refused_until_it_is_removed(dist: Path, tmp_p
     (message,) = refused.stderr.splitlines()
     assert refused.returncode == ExitCode.USAGE
     assert str(module.parents[1]) in message
-    for statement in "import coord.admin", "from coord import embedded":
+    for statement in (
+        "import coord.admin",
+        *(f"from coord import {name}" for name in ("embedded", "Cluster", "simulated")),
+    ):
         assert "WrongClient" in run(scripts, "python", "-c", statement).stderr
+    # pytest loads the plugin in each run, even if no test uses coord.
+    assert run(scripts, "python", "-c", "import coord.testing.local").returncode == 0
 
     uv("pip", "uninstall", "--python", scripts / "python", "coord-client")
 

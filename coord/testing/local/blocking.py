@@ -14,6 +14,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
+from coord.bundled_client import check_client
+
+check_client()
+
 from coord.platform import require_unix
 from coord.server.storage.identity import IDENTITY_NAME
 from coord.testing.local.cluster import LOG_TAIL_LINES, LocalCluster, running

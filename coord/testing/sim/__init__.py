@@ -21,3 +21,7 @@ reproduces a run bit for bit.
 coord's own tests add workloads, random faults and checks of invariants to this package. They are in the repository, in
 `tests/sim`.
 """
+
+from coord.bundled_client import check_client
+
+check_client()

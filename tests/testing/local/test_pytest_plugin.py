@@ -218,7 +218,7 @@ def test_plugin_imports_nothing_for_other_tests(pytester: pytest.Pytester) -> No
             assert pytestconfig.pluginmanager.has_plugin("coord")
             inspect.getmembers(sys.modules["coord"])  # as freezegun does
             assert sorted(name for name in sys.modules if name.split(".")[0].startswith("coord")) == [
-                "coord", "coord.bundled_client", "coord.testing", "coord.testing.local",
+                "coord", "coord.testing", "coord.testing.local",
                 "coord.testing.local.pytest_plugin", "coord.version",
             ]
             assert "trio" not in sys.modules
