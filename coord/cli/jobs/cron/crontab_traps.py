@@ -37,7 +37,7 @@ def find_trap(
         line.repair(rf"\s*{_BACKGROUND}(?=\s*$)", "", reason)
         line.repair(rf"({_BACKGROUND}.*[^\s;]);?", "{}; code=$?; wait $! || code=$?; wait; exit $code", reason)
 
-    stages = re.sub(rf"(^|(?<=[;&|(]))\s*(echo|printf)\s[^;&|]*{_PIPE}", "", _mask(line.text))  # they cannot fail
+    stages = re.sub(rf"(^|(?<=[;&|(]))\s*[\w/]*\b(echo|printf)\s[^;&|]*{_PIPE}", "", _mask(line.text))  # cannot fail
     is_handled = re.search("pipefail|PIPESTATUS", line.text + variables.get("SHELLOPTS", ""))
     if re.search(_PIPE, stages) and not is_handled and not line.has(_NO_PIPEFAIL):
         line.repair("^", "set -o pipefail; ", "a failure before `|` counts as a success")
