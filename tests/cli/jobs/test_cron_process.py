@@ -29,6 +29,7 @@ from coord.cli.locks.run_options import LockOptions
 from coord_client import ACL, Client
 from coord_client._runtime.misuse import record_use
 from coord_client.recipes.once import PeriodicJob
+from coord_client.recipes.once._worker import Win, Worker
 from coord_protocol.errors import ClientClosed, ConnectionLost, QuotaExceeded
 from coord_protocol.exception_groups import first_leaf, raising_first_error
 
@@ -49,7 +50,10 @@ class Guard:
     request: GuardRequest
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
 
-    async def run(self, environment: Mapping[str, str], *_: object, stop: Stop, **__: object) -> CommandEnded:
+    async def run(
+        self, environment: Mapping[str, str], *_: object, stop: Stop, stop_leftovers_after: float | None, **__: object
+    ) -> CommandEnded:
+        self.host.leftovers_times[self.request.label] = stop_leftovers_after
         async with trio.open_nursery() as tasks:
             tasks.start_soon(self._stop_after, stop)
             ended = await self._sleep(environment)
@@ -82,6 +86,10 @@ class Host:
     file: Path
     finished: list[str] = field(default_factory=list)
     """Label and tick of each command that has come to its end."""
+    leftovers_times: dict[str, float | None] = field(default_factory=dict)
+    """Seconds that the leftovers of a command may run, by its label."""
+    stop_leftovers_after: float | None = None
+    """The option of the process."""
     log: list[str] = field(default_factory=list)
     exit_code: int | None = None
     output_delay: float = 0
@@ -89,6 +97,7 @@ class Host:
     failed_connections: int = 0
     """Number of attempts to connect that are still to fail."""
     send_signal: Callable[[signal.Signals], None] = field(init=False)
+    client: Client = field(init=False)
     client_bug: trio.Event = field(default_factory=trio.Event)
 
     def count(self, text: str) -> int:
@@ -114,12 +123,13 @@ class Host:
             with raising_first_error():
                 async with trio.open_nursery() as tasks:
                     tasks.start_soon(fail_at_bug)
-                    yield await world.connect(session_timeout=cron.SESSION_TIMEOUT)
+                    self.client = await world.connect(session_timeout=cron.SESSION_TIMEOUT)
+                    yield self.client
                     tasks.cancel_scope.cancel()
 
         async def serve() -> None:
             options = type("Options", (LockOptions,), {"connect": connect})(
-                ClusterOptions("unused:1"), (), "host", cron.SESSION_TIMEOUT, False, 20, None
+                ClusterOptions("unused:1"), (), "host", cron.SESSION_TIMEOUT, False, 20, self.stop_leftovers_after
             )
             guards = cast(BackgroundGuards, self)
             self.exit_code = await cron._serve(options, CrontabFile(self.file), GRACE_PERIOD, guards)
@@ -173,6 +183,48 @@ async def test_jobs_run_at_their_ticks_and_an_edit_applies_by_itself(host: Host)
 
     assert (host.exit_code, host.finished) == (0, ["/b: 12:00", "/a b: 12:00", "/c: 12:01"])
     assert (host.count("succeeded"), host.count("lost"), host.count("`coord rm -r '/a b'`")) == (3, 0, 1)
+
+
+async def test_job_that_is_removed_during_its_claim_still_runs_that_tick(
+    host: Host, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    claim = Worker.claim
+
+    async def claim_with_a_late_reply(*arguments: Any) -> Win | None:
+        win = await claim(*arguments)
+        host.file.write_text(job("/b", schedule="@yearly"))
+        host.send_signal(signal.SIGHUP)
+        await trio.sleep(0.5)
+        assert host.count("/a: removed") == 1
+        return win
+
+    monkeypatch.setattr(Worker, "claim", claim_with_a_late_reply)
+    async with coord.simulated(servers=1, start=START) as world, host.serving(world, job("/a")):
+        await trio.sleep(15)
+
+    assert (host.exit_code, host.finished) == (0, ["/a: 12:00"])
+
+
+async def test_schedule_that_is_changed_between_two_sessions_counts_from_its_reload(host: Host) -> None:
+    async with coord.simulated(servers=1, start=START) as world, host.serving(world, job("/a", schedule="@yearly")):
+        await trio.sleep(2)
+        host.failed_connections = 100
+        await host.client.session.close()
+        host.file.write_text(job("/a", schedule="0 12 * * *"))
+        await trio.sleep(90)
+        assert host.finished == []
+        await trio.sleep(20)
+
+    assert host.finished == ["/a: 12:00"]
+
+
+async def test_jobs_own_time_for_leftovers_overrides_the_option_of_the_process(host: Host) -> None:
+    host.stop_leftovers_after = 5
+    text = "".join(f"# coord: /{own} --stop-leftovers-after {own}\n* * * * * sleep 0\n" for own in (0, 30))
+    async with coord.simulated(servers=1, start=START) as world, host.serving(world, text + job("/plain")):
+        await trio.sleep(15)
+
+    assert host.leftovers_times == {"/0: ": 0, "/30: ": 30, "/plain: ": 5}
 
 
 async def test_cut_file_waits_for_sighup(host: Host) -> None:
@@ -344,6 +396,20 @@ async def test_bug_is_logged_at_once_and_stops_gracefully(
 
     assert "/a: 12:00" in host.finished
     assert host.count("interrupted") == 1
+
+
+async def test_sigterm_during_the_stop_after_a_bug_keeps_the_exit_code(
+    host: Host, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with coord.simulated(servers=1, start=START) as world, host.serving(world, job("/a", 10)):
+        await trio.sleep(11)
+        monkeypatch.setattr(CrontabFile, "reload", None)
+        await trio.sleep(cron.READ_INTERVAL + 1)
+        assert (host.count("TypeError"), host.exit_code) == (1, None)
+
+        host.send_signal(signal.SIGTERM)
+
+    assert (host.exit_code, host.finished) == (ExitCode.LOST, ["/a: 12:00"])
 
 
 async def test_run_that_meets_a_bug_has_failed(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
