@@ -18,14 +18,15 @@ from coord_protocol.records import EventType
 from tests.admin.job_scene import DAY, MINUTE, NIGHTLY, PATH, TICK, open_scene
 
 
-async def test_failure_keeps_the_last_success_until_a_forced_run_succeeds() -> None:
+async def test_failures_keep_the_last_success_until_a_forced_run_succeeds() -> None:
     async with open_scene() as scene:
         with pytest.raises(SystemExit):
             await scene.run(error=SystemExit(0))
         good = await scene.read()
-        await scene.world.jump_clock(DAY)
-        with pytest.raises(KeyError):
-            await scene.run(error=KeyError())
+        for _ in range(2):  # the second failure has no success as its predecessor
+            await scene.world.jump_clock(DAY)
+            with pytest.raises(KeyError):
+                await scene.run(error=KeyError())
         failed = await scene.read()
         async with repeat_now(scene.operator, PATH, None, max_hold=None, grace_period=0):
             pass
@@ -211,6 +212,16 @@ async def test_job_hangs_past_its_next_tick_and_is_overdue_ten_minutes_after_it(
         assert await scene.problems_at(TICK + DAY + 9 * MINUTE) == ()
         assert await scene.problems_at(TICK + DAY + 11 * MINUTE) == (JobProblem.OVERDUE,)
         assert await scene.problems_at(TICK - DAY) == (JobProblem.AHEAD,)
+
+
+async def test_lock_that_is_taken_after_the_due_tick_hangs_if_no_claim_follows() -> None:
+    async with open_scene() as scene:
+        await scene.run()
+        await scene.world.jump_clock(TICK + DAY + MINUTE)
+
+        async with scene.worker.lock(f"{PATH}/lock"):
+            assert await scene.problems_at(TICK + DAY + 10 * MINUTE) == ()
+            assert await scene.problems_at(TICK + DAY + 12 * MINUTE) == (JobProblem.HANGS,)
 
 
 async def test_interval_is_overdue_after_a_whole_period_without_a_run() -> None:

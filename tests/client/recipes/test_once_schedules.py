@@ -259,3 +259,17 @@ async def test_waiting_worker_follows_an_update_of_tzdata_and_repeats_no_local_t
         await world.jump_clock(TICK + HOUR)
 
         assert (ticks, await call(client, tz="Moving")) == ([TICK + 5 * SECOND], None)
+
+
+async def test_sleeping_worker_notices_within_a_minute_that_tzdata_has_moved_its_tick_earlier(install_zone):
+    ticks = []
+    install_zone(0)
+    async with (
+        world_at(TICK - HOUR - 65 * SECOND) as (_, client),
+        client.once_per(PATH, NIGHTLY, tz="Moving").running(recording(ticks)),
+    ):
+        await trio.sleep(1)
+        install_zone(3600)
+        await trio.sleep(66)
+
+    assert ticks == [TICK - HOUR]
