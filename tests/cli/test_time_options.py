@@ -1,4 +1,4 @@
-"""The values of --at, --since and --until."""
+"""The values of --at, --since, --until and --tick."""
 
 import time
 from collections.abc import Iterator
@@ -10,7 +10,9 @@ import pytest
 from coord.cli.common.time_options import format_time, parse_moment, resolve_time
 from coord.cli.common.znode_documents import format_iso_time, to_epoch_ms
 from coord.cli.tui.widgets.times import format_clock
+from coord_client.sync import connect
 from tests.cli.commands import Ended, Shell
+from tests.waiting import wait_until
 
 NOW = datetime.fromisoformat("2025-03-30T08:00Z")
 """10:00 in Berlin, on the day on which its summer time begins."""
@@ -98,3 +100,17 @@ def test_number_is_a_zxid_and_duration_has_a_unit() -> None:
 @pytest.mark.parametrize("text", ["", "-1", "1.5", "25:00", "soon", "0x", "9" * 20, "0001-01-01", "9000-01-01", "999y"])
 def test_invalid_or_future_moment_is_a_usage_error(text: str, coord_address: str) -> None:
     assert Shell(coord_address).ask("get", "/", f"--at={text}").code == 2
+
+
+@pytest.mark.parametrize("tick", ["2021-01-01T09:00+09:00", "2021-01-01T01:00"])
+def test_tick_is_in_its_own_offset_or_in_the_local_zone(coord_address: str, tick: str) -> None:
+    ticks: list[datetime] = []
+    with (
+        connect(coord_address) as client,
+        client.once_per("/job", "0 0 1 1 *", tz="UTC").running(lambda run: ticks.append(run.scheduled_at)),
+    ):
+        wait_until(lambda: client.exists("/job/clock") and client.get("/job").data, "the schedule")
+
+        assert Shell(coord_address).ask("job", "run", "/job", "--tick", tick).code == 0
+
+    assert datetime.fromisoformat("2021-01-01T00:00Z") in ticks

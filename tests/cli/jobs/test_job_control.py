@@ -8,10 +8,12 @@ import sys
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
+from coord_client import WaitTimeout
 from coord_client.sync import Client, Run, connect
 from coord_protocol.jobs import Claim, Due, Schedule
 from tests.cli.commands import Shell
@@ -127,6 +129,22 @@ def test_live_import_of_a_jobs_empty_znode_ends_no_pause(shell: Shell, client: C
 
     assert shell.ask("import", str(tmp_path / "empty.json"), "--live").code == 0
     assert client.get("/shop/job") == before
+
+
+@pytest.mark.parametrize("exported", ["/shop/job", "/shop/other"], ids=["overwritten", "pruned"])
+def test_import_ends_no_pause_of_a_job_without_a_run(
+    shell: Shell, client: Client, tmp_path: Path, exported: str
+) -> None:
+    client.ensure_path(exported)
+    (tmp_path / "early.json").write_text(shell.ask("export", "/shop").text)
+    with suppress(WaitTimeout), client.once_per("/shop/job", "0 0 29 2 *", tz="UTC", wait=True, timeout=0):
+        pass
+    assert shell.ask("job", "pause", "/shop/job").code == 0
+
+    assert shell.ask("import", str(tmp_path / "early.json"), "--prune").code == 0
+
+    claim = read_claim(client, "/shop/job")
+    assert (claim.is_paused, claim.last_run) == (True, "")
 
 
 def test_import_brings_a_later_run_and_ends_no_pause(shell: Shell, client: Client, tmp_path: Path) -> None:
