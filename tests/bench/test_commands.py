@@ -5,6 +5,7 @@ import pytest
 from tests.bench.commands import FIGURES, NAMES, measure
 
 
+@pytest.mark.slow
 @pytest.mark.e2e
 @pytest.mark.needs("etcd")
 def test_each_command_is_measured_for_both_tools() -> None:

@@ -44,6 +44,7 @@ def serving_crontab(page: str, folder: Path) -> Iterator[Environment]:
 
 @pytest.mark.slow
 @pytest.mark.e2e
+@pytest.mark.needs_linux("the reader's shell")
 def test_commands_of_the_guide_print_what_it_shows(tmp_path: Path) -> None:
     examples = [example.text for example in examples_in(JOBS_GUIDE) if example.language == "console"]
     with serving_crontab(JOBS_GUIDE, tmp_path) as environment:
@@ -63,6 +64,7 @@ def test_commands_of_the_guide_print_what_it_shows(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.e2e
+@pytest.mark.needs_linux("the reader's shell")
 def test_crontab_of_the_backup_guide_writes_a_backup(tmp_path: Path) -> None:
     ((_, script),) = blocks(BACKUP_GUIDE, "Schedule and rotate backups")
     (tmp_path / "backup.sh").write_text(script)

@@ -578,4 +578,5 @@ def test_second_ctrl_c_ends_a_program_without_signal_handlers(
         finally:
             process.kill()
 
-    assert client.lock("/group/owners/0").holders() == []
+    # The thread was still in its step, so its partition expires with the session.
+    assert len(client.lock("/group/owners/0").holders()) == (runtime == "threads")

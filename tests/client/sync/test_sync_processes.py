@@ -56,7 +56,6 @@ def end_of(process: subprocess.Popen[str]) -> tuple[int, str, str]:
     ("program", "status"),
     [
         (sync_programs.forgets_to_close, 0),
-        (sync_programs.closes_at_the_exit_beside_a_daemon_thread, 0),
         (sync_programs.fails_while_holding, 3),
     ],
 )
@@ -72,6 +71,16 @@ def test_sessions_are_closed_when_the_interpreter_exits(
     assert len(errors.splitlines()) == errors.count("cuts off the holders of </lock") == warnings
     assert client.exists("/mine") is None
     assert client.get_children("/lock") == []
+
+
+def test_close_in_an_exit_handler_frees_all_but_the_lock_of_a_busy_thread(server: str, client: Client) -> None:
+    with running(sync_programs.closes_at_the_exit_beside_a_daemon_thread, server) as process:
+        code, output, errors = end_of(process)
+
+    assert (code, output) == (0, "")
+    assert "to expire" in errors
+    assert client.exists("/mine") is None
+    assert len(client.get_children("/lock")) == 1
 
 
 @pytest.mark.parametrize(
