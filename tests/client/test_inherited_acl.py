@@ -57,9 +57,10 @@ async def test_each_create_widens_the_entries_that_manage_children_and_copies_th
         assert acls == dict.fromkeys(acls, (entry("ann"), entry("bob"), *READ_ACL_UNSAFE))
 
 
+@at_both_levels
 @on_both_backends
-async def test_recipes_below_a_protected_parent_admit_its_users_and_no_stranger() -> None:
-    server = InlineServer()
+async def test_recipes_below_a_protected_parent_admit_its_users_and_no_stranger(level: int) -> None:
+    server = InlineServer(level=level)
     async with log_in(server, "ann") as ann, log_in(server, "bob") as bob, log_in(server, "eve") as eve:
         await ann.create("/team", acl=[entry("ann", Permission.CREATE), entry("bob", Permission.CREATE)])
 

@@ -7,7 +7,7 @@ import pytest
 
 from coord.admin.requests import read_ttl_ms
 from coord_client import ACL, Check, Permission
-from coord_protocol.errors import LockLost, NoAuth, NodeExists
+from coord_protocol.errors import ExtensionUnavailable, LockLost, NoAuth, NodeExists
 from tests.client.backends import on_asyncio
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of
@@ -89,3 +89,19 @@ async def test_ttl_is_no_way_to_delete_a_znode_that_must_stay() -> None:
         await server.prune()
 
         assert server.znodes["/kept/total"].data == server.znodes["/own"].data == b"7"
+
+
+@on_asyncio
+async def test_counters_work_but_keep_their_ttls_at_a_lower_feature_level() -> None:
+    async with client_of(InlineServer(level=2)) as client:
+        for value in 1, 2:
+            assert (await client.counter("/plain").add(1)).value == value
+            assert (await client.counter("/lasting", ttl=None).add(1)).value == value
+            assert (await client.counter("/expiring", ttl=5).add(1)).value == value
+
+        with pytest.raises(NodeExists):
+            await client.counter("/expiring").add(1)
+        for path, ttl in ("/plain", 5), ("/expiring", 60), ("/expiring", None):
+            with pytest.raises(ExtensionUnavailable):
+                await client.counter(path, ttl=ttl).add(1)
+            assert await client.counter(path).value() == 2
