@@ -187,12 +187,13 @@ def check_out(directory: Path, release: str) -> None:
     version.write_text(version.read_text().replace(__version__, release))
 
 
-def remove_latest_feature_level(checkout: Path) -> None:
-    """Turn a checkout into a release that refuses the data of a cluster that today's release has started."""
+def add_feature_level(checkout: Path) -> None:
+    """Turn a checkout into a release whose cluster's data today's release refuses."""
     file = checkout / "coord/core/state/log/feature_levels.py"
     table_end = "\nLEASE_SAFETY_LEVEL:"
     assert table_end in file.read_text()
-    file.write_text(file.read_text().replace(table_end, f"del FEATURE_LEVELS[{LATEST_FEATURE_LEVEL}]\n{table_end}"))
+    level = f'FEATURE_LEVELS[{LATEST_FEATURE_LEVEL + 1}] = FeatureLevel("the next release", frozenset(), frozenset())'
+    file.write_text(file.read_text().replace(table_end, f"{level}\n{table_end}"))
 
 
 def prometheus_settings(host: str) -> str:
@@ -216,8 +217,8 @@ def test_no_write_is_lost_from_installation_to_replacement(
 ) -> None:
     """A client writes and holds a lock all the time. Member 2 is lost before member 4 replaces it."""
     check_out(tmp_path / "old", __version__)
-    remove_latest_feature_level(tmp_path / "old")
     check_out(tmp_path / "new", NEXT_RELEASE)
+    add_feature_level(tmp_path / "new")
     uv("export", "--frozen", "--no-hashes", "--no-emit-workspace", "--output-file", tmp_path / "versions")
     environment = {name: value for name, value in os.environ.items() if not name.startswith(("COORD_", "PYTHON"))} | {
         "PATH": f"{install(FULL_INSTALLATION)['PATH']}:{os.environ['PATH']}",
