@@ -33,7 +33,7 @@ def warn(command: str, shell: str = "sh", options: str = "", variable: str = "A=
         ("true &>>'a b'; true &>c", "true >>'a b' 2>&1; true >c 2>&1"),
         ("true > log 2>&1 &", "true > log 2>&1"),
         ("true & # later", "true # later"),
-        ("true & false # both", "true & false; code=$?; wait $! || code=$?; wait; exit $code # both"),
+        ("true & false # both", "true & false; code=$?; wait $! || code=$?; exit $code # both"),
         ("echo https://example.com/?a=1&b=2&c=3", r"echo https://example.com/?a=1\&b=2\&c=3"),
         ("echo a\xa0b '\xa0'", "echo a b '\xa0'"),
         ("true %F &> log &", r"true \%F > log 2>&1"),
@@ -58,6 +58,17 @@ def test_remedy_for_a_background_command_awaits_it_and_hides_no_failure(first: i
 
 
 @pytest.mark.parametrize(
+    "command",
+    ["true & true & true", "(true & true)", "for h in a b; do true & done", "set -e; true & false", "true & exit 0"],
+)
+def test_no_line_is_offered_where_one_wait_at_the_end_would_miss_a_process(command: str) -> None:
+    (warning,) = warn(command)
+
+    assert "wait PID" in warning
+    assert "@daily" not in warning
+
+
+@pytest.mark.parametrize(
     "pipeline",
     [
         "false | true",
@@ -66,6 +77,7 @@ def test_remedy_for_a_background_command_awaits_it_and_hides_no_failure(first: i
         "echo a || false | true",
         "(false | grep -v a)",
         "false --yes | true",
+        "false | grep -emem",
         "false /srv/echo a | true",
         """test "$(true ")")" "it's" && [[ $A ]] && false | true""",
     ],
@@ -95,6 +107,10 @@ def test_program_of_the_working_directory_is_shown_with_that_directory() -> None
         "bin/job $(true | true) $((1 | 2))",
         "echo text | bin/job",
         "cd /srv && /bin/echo text | bin/job; printf text | bin/job",
+        "test -f x || { echo missing | bin/job; exit 1; }",
+        "if ! true; then echo failed | bin/job; fi",
+        "for h in a b; do LANG=C echo ping | bin/job; done",
+        "bin/job | grep --quiet a",
         "/usr/bin/yes | bin/job",
         "bin/job | grep -Eq worker || bin/job",
         "bin/job | sort | head -1",

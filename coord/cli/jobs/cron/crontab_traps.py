@@ -13,15 +13,19 @@ _TOKEN: Final = re.compile(r"""\\.|'[^']*'|`[^`]*`|\$\(|\[\[ | \]\]|(?P<comment>
 _TOKEN_IN_STRING: Final = re.compile(r"\\.|`[^`]*`|\$\(|.")
 _CLOSERS: Final = {'"': '"', "$(": ")", "(": ")", "[[ ": " ]]"}
 _PIPE: Final = r"(?<![|>])\|(?!\|)"
-_NO_PIPEFAIL: Final = r"\bcase\b|(?<![\w=-])yes\b[^;&|]*\||\|\s*(head\b|grep\s[^;&|]*(?<=\s)-\w*[qm])"
+_GREP_STOPS: Final = r"-[a-zA-Z]*q|-[a-dg-zA-Z]*m\s*\d|--(max-count|quiet|silent)\b"
+_NO_PIPEFAIL: Final = rf"\bcase\b|(?<![\w=-])yes\b[^;&|]*\||\|\s*(head\b|grep\s[^;&|]*(?<=\s)({_GREP_STOPS}))"
 """`case` has `|` in its patterns. With the others, a stage ends by SIGPIPE, so pipefail would fail a good run."""
+_COMMAND_START: Final = r"(^|(?<=[;&|(]))\s*(([{!]|if|then|elif|else|do|while|until|\w+=[^\s;&|]*)\s+)*"
 _BACKGROUND: Final = r"(?<![&|<>;])&(?![&>])"
+_NO_PLAIN_WAIT: Final = rf"{_BACKGROUND}.*{_BACKGROUND}|\(|\b(do|exit|exec)\b|\bset\s+-\w*e"
+"""With these, one `wait $!` at the end of the line would miss a process, or would not be reached."""
 
 
 def find_trap(
     schedule: str, text: str, variables: Mapping[str, str], directory: str, *, has_helper: bool
 ) -> str | None:
-    """Return a warning with the line to write, or None. `has_helper`: the job has `--stop-leftovers-after`."""
+    """Return a warning with its remedy, or None. `has_helper`: the job has `--stop-leftovers-after`."""
     line = _Command(re.sub(r"\\([%\\])", r"\1", text))
     is_dash = os.path.basename(os.path.realpath(variables["SHELL"])) == "dash"
     shell = ""
@@ -35,9 +39,12 @@ def find_trap(
         line.repair(r"(?<=\w)&(?=\w+=)", r"\&", "the `&` in a URL ends the command")
         reason = "`&` hides a failure, and coord cuts off what is left running, unless `setsid -f` starts it"
         line.repair(rf"\s*{_BACKGROUND}(?=\s*$)", "", reason)
-        line.repair(rf"({_BACKGROUND}.*[^\s;]);?", "{}; code=$?; wait $! || code=$?; wait; exit $code", reason)
+        if not line.has(_NO_PLAIN_WAIT):
+            line.repair(rf"({_BACKGROUND}.*[^\s;]);?", "{}; code=$?; wait $! || code=$?; exit $code", reason)
+        elif line.has(_BACKGROUND):
+            line.reasons += reason, "wait for each such process with `wait PID`"
 
-    stages = re.sub(rf"(^|(?<=[;&|(]))\s*[\w/]*\b(echo|printf)\s[^;&|]*{_PIPE}", "", _mask(line.text))  # cannot fail
+    stages = re.sub(rf"{_COMMAND_START}[\w/]*\b(echo|printf)\s[^;&|]*{_PIPE}", "", _mask(line.text))  # cannot fail
     is_handled = re.search("pipefail|PIPESTATUS", line.text + variables.get("SHELLOPTS", ""))
     if re.search(_PIPE, stages) and not is_handled and not line.has(_NO_PIPEFAIL):
         line.repair("^", "set -o pipefail; ", "a failure before `|` counts as a success")
@@ -50,7 +57,9 @@ def find_trap(
         line.reasons.append(f"the command runs in {directory}, which has no {program[0]}")
 
     escaped = re.sub(r"\\(?=[\\%])|%", r"\\\g<0>", line.text)
-    return f"{'; '.join(dict.fromkeys(line.reasons))}; write {shell}`{schedule} {escaped}`" if line.reasons else None
+    if line.reasons and escaped != text:
+        line.reasons.append(f"write {shell}`{schedule} {escaped}`")
+    return "; ".join(dict.fromkeys(line.reasons)) or None
 
 
 class _Command:
