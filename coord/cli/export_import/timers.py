@@ -49,8 +49,8 @@ async def read_time(client: Client) -> int:
 async def require_delays(client: Client, path: str) -> None:
     """Raise `Failure` unless the cluster can set the delay of an item whose name is given, such as `path`."""
     if (await read_status(client.session)).feature_level.active < TIMERS_LEVEL:
-        problem = "the cluster can restore its delay only when all members are upgraded"
-        raise Failure(f"{path}: {problem}; upgrade them, or append the file's items with --live", ExitCode.NO)
+        problem = f"its delay needs feature level {TIMERS_LEVEL}; start all members with this release"
+        raise Failure(f"{path}: {problem}, or append the file's items with --live", ExitCode.NO)
 
 
 async def require_ttls(client: Client, path: str) -> None:
