@@ -59,13 +59,27 @@ def test_remedy_for_a_background_command_awaits_it_and_hides_no_failure(first: i
 
 @pytest.mark.parametrize(
     "command",
-    ["true & true & true", "(true & true)", "for h in a b; do true & done", "set -e; true & false", "true & exit 0"],
+    [
+        "true & true & true",
+        "(true & true)",
+        "for h in a b; do true & done",
+        "set -u -e; true & false",
+        "true & exit 0",
+        "{ true & true; }",
+        r"printf 'a\\n' & true & true",
+    ],
 )
 def test_no_line_is_offered_where_one_wait_at_the_end_would_miss_a_process(command: str) -> None:
     (warning,) = warn(command)
 
     assert "wait PID" in warning
     assert "@daily" not in warning
+
+
+def test_line_that_repairs_only_a_part_is_followed_by_the_rest_of_the_remedy() -> None:
+    (warning,) = warn("false & false & true &")
+
+    assert "wait PID" in warning.partition("`@daily false & false & true`")[2]
 
 
 @pytest.mark.parametrize(
@@ -78,6 +92,7 @@ def test_no_line_is_offered_where_one_wait_at_the_end_would_miss_a_process(comma
         "(false | grep -v a)",
         "false --yes | true",
         "false | grep -emem",
+        "(false && LANG=C echo b) | true",
         "false /srv/echo a | true",
         """test "$(true ")")" "it's" && [[ $A ]] && false | true""",
     ],
@@ -111,6 +126,7 @@ def test_program_of_the_working_directory_is_shown_with_that_directory() -> None
         "if ! true; then echo failed | bin/job; fi",
         "for h in a b; do LANG=C echo ping | bin/job; done",
         "bin/job | grep --quiet a",
+        'bin/job | grep -m "$N" a',
         "/usr/bin/yes | bin/job",
         "bin/job | grep -Eq worker || bin/job",
         "bin/job | sort | head -1",

@@ -13,12 +13,12 @@ _TOKEN: Final = re.compile(r"""\\.|'[^']*'|`[^`]*`|\$\(|\[\[ | \]\]|(?P<comment>
 _TOKEN_IN_STRING: Final = re.compile(r"\\.|`[^`]*`|\$\(|.")
 _CLOSERS: Final = {'"': '"', "$(": ")", "(": ")", "[[ ": " ]]"}
 _PIPE: Final = r"(?<![|>])\|(?!\|)"
-_GREP_STOPS: Final = r"-[a-zA-Z]*q|-[a-dg-zA-Z]*m\s*\d|--(max-count|quiet|silent)\b"
+_GREP_STOPS: Final = r"-[a-dg-zA-Z\d]*[qm]|--(max-count|quiet|silent)\b"
 _NO_PIPEFAIL: Final = rf"\bcase\b|(?<![\w=-])yes\b[^;&|]*\||\|\s*(head\b|grep\s[^;&|]*(?<=\s)({_GREP_STOPS}))"
 """`case` has `|` in its patterns. With the others, a stage ends by SIGPIPE, so pipefail would fail a good run."""
 _COMMAND_START: Final = r"(^|(?<=[;&|(]))\s*(([{!]|if|then|elif|else|do|while|until|\w+=[^\s;&|]*)\s+)*"
 _BACKGROUND: Final = r"(?<![&|<>;])&(?![&>])"
-_NO_PLAIN_WAIT: Final = rf"{_BACKGROUND}.*{_BACKGROUND}|\(|\b(do|exit|exec)\b|\bset\s+-\w*e"
+_NO_PLAIN_WAIT: Final = rf"{_BACKGROUND}.*{_BACKGROUND}|\(|\{{\s|\b(do|exit|exec|errexit)\b|\bset(\s+-\w+)*\s+-\w*e"
 """With these, one `wait $!` at the end of the line would miss a process, or would not be reached."""
 
 
@@ -29,6 +29,7 @@ def find_trap(
     line = _Command(re.sub(r"\\([%\\])", r"\1", text))
     is_dash = os.path.basename(os.path.realpath(variables["SHELL"])) == "dash"
     shell = ""
+    by_hand: list[str] = []
     if _mask(line.text).rstrip() != _mask(split_input(text)[0]).rstrip():
         line.reasons.append("the command ends at the first `%`; keep the line only if the rest is meant as its input")
     line.repair(r"[\xa0\u202f]", " ", "the shell does not split words at a no-break space")
@@ -42,9 +43,9 @@ def find_trap(
         if not line.has(_NO_PLAIN_WAIT):
             line.repair(rf"({_BACKGROUND}.*[^\s;]);?", "{}; code=$?; wait $! || code=$?; exit $code", reason)
         elif line.has(_BACKGROUND):
-            line.reasons += reason, "wait for each such process with `wait PID`"
+            by_hand = [reason, "add a `wait PID` for each process that `&` starts"]
 
-    stages = re.sub(rf"{_COMMAND_START}[\w/]*\b(echo|printf)\s[^;&|]*{_PIPE}", "", _mask(line.text))  # cannot fail
+    stages = re.sub(rf"{_COMMAND_START}[\w/]*\b(echo|printf)\s[^;&|)]*{_PIPE}", "", _mask(line.text))  # cannot fail
     is_handled = re.search("pipefail|PIPESTATUS", line.text + variables.get("SHELLOPTS", ""))
     if re.search(_PIPE, stages) and not is_handled and not line.has(_NO_PIPEFAIL):
         line.repair("^", "set -o pipefail; ", "a failure before `|` counts as a success")
@@ -57,9 +58,9 @@ def find_trap(
         line.reasons.append(f"the command runs in {directory}, which has no {program[0]}")
 
     escaped = re.sub(r"\\(?=[\\%])|%", r"\\\g<0>", line.text)
-    if line.reasons and escaped != text:
+    if line.reasons:
         line.reasons.append(f"write {shell}`{schedule} {escaped}`")
-    return "; ".join(dict.fromkeys(line.reasons)) or None
+    return "; ".join(dict.fromkeys(line.reasons + by_hand)) or None
 
 
 class _Command:
