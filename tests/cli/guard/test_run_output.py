@@ -3,6 +3,7 @@
 import os
 import re
 import select
+import shlex
 import signal
 import socket
 import subprocess
@@ -338,7 +339,7 @@ def test_guard_keeps_the_order_of_one_log_and_stays_for_a_daemon(log: int, tmp_p
     os.mkfifo(tmp_path / "go")
     daemon = f"import os; os.setsid(); os.fork() or print(open('{tmp_path}/go').read())"
     lines = "for n in 1 3 5 7; do echo $n; echo $((n + 1)) >&2; done"
-    script = f'{lines}; {sys.executable} -IS -c "{daemon}"; exit'
+    script = f'{lines}; {shlex.quote(sys.executable)} -IS -c "{daemon}"; exit'
 
     assert run_in_guard(script, log, log) == (0, 0)
     (tmp_path / "go").write_text("9")

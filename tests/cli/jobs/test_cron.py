@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shlex
 import signal
 import socket
 import subprocess
@@ -28,6 +29,7 @@ from tests.waiting import WAIT_TIMEOUT, wait_until
 pytestmark = [pytest.mark.ci, pytest.mark.e2e]
 
 EACH_SECOND = "# coord: /{} --seconds *\n* * * * * {}\n"
+PYTHON = shlex.quote(sys.executable)
 
 
 @dataclass
@@ -209,7 +211,7 @@ def test_suspended_helpers_stop_neither_the_jobs_nor_the_exit(start: Start, serv
 
 def test_daemon_delays_no_outcome_and_can_write_after_the_exit(start: Start, servers: str, tmp_path: Path) -> None:
     daemon = "import os, time; os.setsid(); any(os.path.exists('go') or time.sleep(0.1) for _ in range(600)); print(42)"
-    host = start(EACH_SECOND.format("job", f'test -e began || {{ touch began; {sys.executable} -c "{daemon}" & }}'))
+    host = start(EACH_SECOND.format("job", f'test -e began || {{ touch began; {PYTHON} -c "{daemon}" & }}'))
     host.until_logged("(?s)succeeded.*succeeded")
     assert host.stop() == 0
 
@@ -283,7 +285,7 @@ def test_orphans_are_reaped(start: Start, servers: str, tmp_path: Path) -> None:
     """The host adopts orphans as process 1 does."""
     adopt = "import os, sys, coord.platform.process as p; p.adopt_orphans(); os.execv(sys.argv[1], sys.argv[1:])"
     daemon = "import os, time; os.setsid(); print(os.getpid(), flush=True); time.sleep(2)"
-    line = f"test -e pid || {{ {sys.executable} -c '{daemon}' > pid 2>&1 & }}"
+    line = f"test -e pid || {{ {PYTHON} -c '{daemon}' > pid 2>&1 & }}"
     host = start(EACH_SECOND.format("job", line), prefix=[sys.executable, "-c", adopt])
     (pid,) = wait_until(lambda: read_lines(tmp_path / "pid"))
 
@@ -309,7 +311,7 @@ def test_two_hosts_of_an_application_run_each_tick_once_through_a_leaders_failur
     operator = ("--profile", folder / "operator/profile.toml", "--timeout=60")
     ticks = tmp_path / "ticks"
     text = EACH_SECOND.format("job", 'echo "$COORD_SCHEDULED_AT $COORD_LOCK_TOKEN $HOST" >> ticks')
-    text += EACH_SECOND.format("nested", f"test -e put || {{ {sys.executable} -m coord put /put yes && touch put; }}")
+    text += EACH_SECOND.format("nested", f"test -e put || {{ {PYTHON} -m coord put /put yes && touch put; }}")
 
     def wait_for_runs() -> None:
         count = len(read_lines(ticks))
