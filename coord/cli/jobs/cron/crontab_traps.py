@@ -17,6 +17,8 @@ _GREP_STOPS: Final = r"-[a-dg-zA-Z\d]*[qm]|--(max-count|quiet|silent)\b"
 _NO_PIPEFAIL: Final = rf"\bcase\b|(?<![\w=-])yes\b[^;&|]*\||\|\s*(head\b|grep\s[^;&|]*(?<=\s)({_GREP_STOPS}))"
 """`case` has `|` in its patterns. With the others, a stage ends by SIGPIPE, so pipefail would fail a good run."""
 _COMMAND_START: Final = r"(^|(?<=[;&|(]))\s*(([{!]|if|then|elif|else|do|while|until|\w+=[^\s;&|]*)\s+)*"
+_ECHO: Final = r"[\w/]*\b(echo|printf)(\s[^;&|)]*)?"
+_CANNOT_FAIL: Final = rf"{_COMMAND_START}({_ECHO}|\(\s*{_ECHO}(;\s*{_ECHO})*;?\s*\)\s*){_PIPE}"
 _BACKGROUND: Final = r"(?<![&|<>;])&(?![&>])"
 _NO_PLAIN_WAIT: Final = rf"{_BACKGROUND}.*{_BACKGROUND}|\(|\{{\s|\b(do|exit|exec|errexit)\b|\bset(\s+-\w+)*\s+-\w*e"
 """With these, one `wait $!` at the end of the line would miss a process, or would not be reached."""
@@ -45,7 +47,7 @@ def find_trap(
         elif line.has(_BACKGROUND):
             by_hand = [reason, "add a `wait PID` for each process that `&` starts"]
 
-    stages = re.sub(rf"{_COMMAND_START}[\w/]*\b(echo|printf)\s[^;&|)]*{_PIPE}", "", _mask(line.text))  # cannot fail
+    stages = re.sub(_CANNOT_FAIL, "", _mask(line.text))
     is_handled = re.search("pipefail|PIPESTATUS", line.text + variables.get("SHELLOPTS", ""))
     if re.search(_PIPE, stages) and not is_handled and not line.has(_NO_PIPEFAIL):
         line.repair("^", "set -o pipefail; ", "a failure before `|` counts as a success")
